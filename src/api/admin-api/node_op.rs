@@ -4,6 +4,7 @@ pub(crate) mod damage;
 pub(crate) mod diagnostics;
 pub(crate) mod events;
 pub(crate) mod heal;
+pub(crate) mod layout;
 pub(crate) mod metrics;
 pub(crate) mod monitoring;
 pub(crate) mod speed_test;
@@ -24,6 +25,7 @@ use crate::node_op::damage::DamageOp;
 use crate::node_op::diagnostics::DiagnosticOp;
 use crate::node_op::events::BacklogOp;
 use crate::node_op::heal::{HealOp, parse_heal};
+use crate::node_op::layout::LayoutOp;
 use crate::node_op::monitoring::{FaultMapRequest, HistoryRequest};
 use crate::node_op::update::{RolloutOptions, ServiceReply, UpdateOp, parse_options};
 use crate::request::{invalid_argument, parse_bucket, split_names};
@@ -92,6 +94,17 @@ pub enum NodeOp {
     TopLocks(usize),
     /// Checks that none of these keys is locked.
     ForceUnlock(BTreeSet<String>),
+    /// Shows or changes the layout of a pool.
+    Layout(LayoutOp),
+    /// Describes the parity of stored versions.
+    ParityStatus,
+    /// Gives all stored versions the configured parity.
+    ApplyParity {
+        /// Whether that may lower their parity.
+        force: bool,
+        /// Whether only the effect is returned.
+        dry_run: bool,
+    },
     /// Describes all pools.
     ListPools,
     /// Describes one pool.
@@ -162,6 +175,9 @@ impl NodeOp {
         if let Some(op) = DamageOp::parse(method, path, query)? {
             return Ok(Some(Self::Damage(op)));
         }
+        if let Some(op) = LayoutOp::parse(method, path, query)? {
+            return Ok(Some(Self::Layout(op)));
+        }
         Ok(Some(match (method.as_str(), path) {
             ("GET", "accountinfo") => Self::AccountInfo,
             ("GET", "info") => Self::ServerInfo,
@@ -187,6 +203,11 @@ impl NodeOp {
             ("POST", "force-unlock") => {
                 Self::ForceUnlock(split_names(query.value("paths").unwrap_or_default()))
             }
+            ("GET", "parity/status") => Self::ParityStatus,
+            ("POST", "parity/apply") => Self::ApplyParity {
+                force: query.value("force") == Some("true"),
+                dry_run: query.value("dry-run").is_some_and(|value| value != "false"),
+            },
             ("GET", "pools/list") => Self::ListPools,
             ("GET", "pools/status") => Self::PoolStatus(pool()?),
             ("POST", "pools/decommission") => Self::Decommission(pool()?, true),
@@ -230,6 +251,8 @@ impl NodeOp {
             },
             Self::TopLocks(_) => &[Action::TopLocksInfo],
             Self::ForceUnlock(_) => &[Action::ForceUnlock],
+            Self::Layout(LayoutOp::Status(_)) => &[Action::ServerInfo, Action::Decommission],
+            Self::Layout(_) => &[Action::Decommission],
             Self::ListPools | Self::PoolStatus(_) => &[Action::ServerInfo, Action::Decommission],
             Self::Decommission(..) | Self::PreviewAbandon(_) | Self::AbandonPool(_) => {
                 &[Action::Decommission]
@@ -241,7 +264,8 @@ impl NodeOp {
             Self::Advisor | Self::NodeCaStatus | Self::FaultMap(_) => &[Action::ServerInfo],
             Self::MetricsHistory(_) => &[Action::ServerInfo, Action::Prometheus],
             Self::ListJobs => &[Action::Heal],
-            Self::ControlJobs => &[Action::ConfigUpdate],
+            Self::ParityStatus => &[Action::ServerInfo, Action::ConfigUpdate],
+            Self::ControlJobs | Self::ApplyParity { .. } => &[Action::ConfigUpdate],
             Self::TopTenants(_) => &[Action::ServerInfo, Action::ConfigUpdate],
         }
     }

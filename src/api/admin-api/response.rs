@@ -114,6 +114,9 @@ pub fn map_propose_error(error: &ProposeError) -> S3Error {
         | CommandError::TooManyRemoteTargets => {
             return S3Error::new(ErrorCode::InvalidBucketState, cause.to_string());
         }
+        CommandError::Layout(cause) => {
+            return S3Error::new(ErrorCode::XMinioAdminInvalidArgument, cause.to_string());
+        }
         CommandError::FormatLevelTooLow => return S3Error::invalid_request(cause.to_string()),
         CommandError::Full => {
             let message = "The change, the settings or the built-in keyring would be too large.";

@@ -364,6 +364,7 @@ fn authorize(
         | Op::Node(
             NodeOp::RotateNodeCa { .. } | NodeOp::PreviewAbandon(_) | NodeOp::AbandonPool(_),
         ) => !is_root,
+        Op::Node(NodeOp::Layout(op)) => op.needs_root() && !is_root,
         Op::Standby(op) => op.needs_root() && !is_root,
         _ => false,
     };

@@ -1,6 +1,6 @@
 //! Backup files of the cluster state.
 //!
-//! The format is `MAGIC ‖ "1 " ‖ deployment ID ‖ newline ‖ record ‖ BLAKE3 of all preceding bytes`.
+//! The format is `MAGIC ‖ "2 " ‖ deployment ID ‖ newline ‖ record ‖ BLAKE3 of all preceding bytes`.
 //!
 //! The record holds credentials, so it is encrypted like those on drives (see `record_cipher.rs`).
 //! Its name is the first line, its sequence number is the last applied index, and its content is
@@ -20,9 +20,9 @@ use crate::snapshot::{decode, encode};
 use crate::state::State;
 
 const MAGIC: &str = "sarsen state backup ";
-/// The start of every backup below the baseline format level.
-const TOO_OLD_MAGIC: &str = "sarsen ledger backup ";
-const FORMAT: &str = "1";
+/// The prefixes of backups below the baseline format level.
+const TOO_OLD_PREFIXES: [&[u8]; 2] = [b"sarsen ledger backup ", b"sarsen state backup 1 "];
+const FORMAT: &str = "2";
 const HASH_LEN: usize = 32;
 
 /// The reason why a backup cannot be read.
@@ -64,7 +64,7 @@ impl<'a> Backup<'a> {
     ///
     /// Fails if the file is not an intact backup in a supported format.
     pub fn parse(file: &'a [u8]) -> Result<Self, BackupError> {
-        if file.starts_with(TOO_OLD_MAGIC.as_bytes()) {
+        if TOO_OLD_PREFIXES.iter().any(|old| file.starts_with(old)) {
             return Err(BackupError::TooOld);
         }
         let rest = file.strip_prefix(MAGIC.as_bytes());
@@ -179,14 +179,13 @@ mod tests {
         error_for(&[&file[..], b"\n"].concat());
         assert_eq!(error_for(b"PK\x03\x04"), BackupError::NotABackup);
         assert_eq!(error_for(&file[..file.len() - 1]), BackupError::Corrupt);
-        assert_eq!(
-            error_for(b"sarsen ledger backup 1 d\n"),
-            BackupError::TooOld
-        );
-        let newer = [b"sarsen state backup 2", &file[21..]].concat();
+        for old in ["sarsen ledger backup 1 d\n", "sarsen state backup 1 d\n"] {
+            assert_eq!(error_for(old.as_bytes()), BackupError::TooOld);
+        }
+        let newer = [b"sarsen state backup 3", &file[21..]].concat();
         assert_eq!(
             error_for(&newer),
-            BackupError::UnsupportedFormat("2".to_owned())
+            BackupError::UnsupportedFormat("3".to_owned())
         );
         let other = ClusterSecret::generate().unwrap();
         let decrypted = Backup::parse(&file).unwrap().decrypt(&other);
@@ -196,7 +195,7 @@ mod tests {
     #[test]
     fn large_backup_is_compressed_and_round_trips() {
         let (secret, mut state, _) = sample();
-        state.layout = "x".repeat(2 << 20);
+        state.registry = "x".repeat(2 << 20);
         let file = encode_backup(&StateCipher::new(&secret), 9, &state).unwrap();
         assert!(file.len() < 1 << 20);
         assert!(Backup::parse(&file).unwrap().decrypt(&secret).unwrap() == (9, state));

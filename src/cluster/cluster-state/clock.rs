@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::{AtomicI64, AtomicUsize, Ordering};
 use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
@@ -64,8 +64,8 @@ impl Readings {
 pub struct ClusterTime {
     wall_clock: WallClock,
     origin: Instant,
-    /// The number of configured nodes.
-    nodes: usize,
+    /// The number of nodes that should be running.
+    nodes: AtomicUsize,
     /// Cluster time at `origin`, in Unix milliseconds.
     offset: AtomicI64,
     readings: Mutex<Readings>,
@@ -77,9 +77,13 @@ impl ClusterTime {
             offset: AtomicI64::new(NO_OFFSET),
             wall_clock,
             origin: Instant::now(),
-            nodes,
+            nodes: nodes.into(),
             readings: Mutex::default(),
         }
+    }
+
+    pub(crate) fn set_node_count(&self, nodes: usize) {
+        self.nodes.store(nodes, Ordering::Relaxed);
     }
 
     /// Returns cluster time. It can step in either direction, so it must not order events.
@@ -92,7 +96,9 @@ impl ClusterTime {
     pub fn majority_time(&self) -> Option<Timestamp> {
         let local = self.offset_of(self.local_now(), Instant::now());
         let clocks = self.readings.lock().sorted_with(local);
-        let reached = clocks.into_iter().nth_back(self.nodes / 2)?;
+        let reached = clocks
+            .into_iter()
+            .nth_back(self.nodes.load(Ordering::Relaxed) / 2)?;
         Some(self.time_at(reached).min(self.now()))
     }
 
@@ -128,7 +134,7 @@ impl ClusterTime {
         readings.by_node.insert(node, reading);
         let clocks = readings.sorted_with(self.offset_of(self.local_now(), Instant::now()));
         let previous = if readings.is_confirmed {
-            if 2 * clocks.len() < self.nodes {
+            if 2 * clocks.len() < self.nodes.load(Ordering::Relaxed) {
                 return;
             }
             Some(self.offset.load(Ordering::Relaxed))

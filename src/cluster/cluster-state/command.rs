@@ -1,10 +1,11 @@
 //! The commands that change the cluster state.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use admin_types::tenants::{RateLimit, Scope};
 use auth::SessionKey;
 use drive::FormatLevel;
+use layout::{Layout, LayoutChange};
 use rollout::RolloutState;
 use serde::{Deserialize, Serialize};
 use types::BucketId;
@@ -19,6 +20,7 @@ use crate::jobs::JobsChange;
 use crate::keys::KeysChange;
 use crate::limits::{Limits, Principal};
 use crate::node_ca::NodeCa;
+use crate::nodes::RegistryUpdate;
 use crate::pools::RelocationStats;
 use crate::settings::SettingsChange;
 use crate::setup::SetupProgress;
@@ -39,9 +41,18 @@ pub enum Command {
         drives: Vec<PositionedDrive>,
         /// The owning pool of each slot. Empty if there is only one pool.
         slot_owners: Vec<u16>,
+        /// The layout of each pool.
+        layouts: BTreeMap<u16, Layout>,
     },
     /// Changes the pools or the ownership of slots.
     Pools(PoolChange),
+    /// Changes the drives of a pool, or the rows of its slots.
+    Layout {
+        /// The pool.
+        pool: u16,
+        /// The change.
+        change: LayoutChange,
+    },
     /// Leases all slots to one process.
     GrantAllSlots {
         /// The node.
@@ -271,6 +282,7 @@ impl Command {
             Self::AtFormatLevel(encoded) => encoded.command().map_or(self, Self::innermost),
             Self::Bootstrap { .. }
             | Self::Pools(_)
+            | Self::Layout { .. }
             | Self::GrantAllSlots { .. }
             | Self::GrantLeases { .. }
             | Self::AdmitDrive { .. }
@@ -379,6 +391,8 @@ pub enum PoolChange {
         /// Whether the pools may already hold objects, because the state was restored from a backup
         /// that predates them.
         used: bool,
+        /// The layout of each new pool.
+        layouts: BTreeMap<u16, Layout>,
     },
     /// Starts or cancels the decommissioning of a pool, and requests a rebalance.
     Drain {
@@ -393,13 +407,22 @@ pub enum PoolChange {
     Rebalance,
     /// Pauses relocation until the next expansion, drain or rebalance request.
     Stop,
-    /// Records the layout with which all nodes were started. Decommissioned pools that it omits are
-    /// removed; if one is configured again, it is added as a new pool.
-    SetLayout {
-        /// The serialised numbering of nodes and pools.
-        layout: String,
+    /// Records the nodes and drives with which all nodes were started. Decommissioned pools that
+    /// are omitted are removed; if one is configured again, it is added as a new pool.
+    SetRegistry {
+        /// The new registry.
+        registry: RegistryUpdate,
         /// The configured pools.
         pools: BTreeSet<u16>,
+    },
+    /// Adds or removes drives in both the registry and a layout, or in neither.
+    ChangeDrives {
+        /// The new registry.
+        registry: RegistryUpdate,
+        /// The pool of the drives.
+        pool: u16,
+        /// The change of its layout.
+        change: LayoutChange,
     },
     /// Assigns slots to other pools and starts relocating their keys. The lease of each slot gets a
     /// new epoch.

@@ -38,6 +38,9 @@ pub enum CommandError {
     /// The pool does not exist, or no other pool can take over its slots.
     #[error("no such pool, or no other pool can take over its data")]
     NoOtherPool,
+    /// A change of a layout is not valid.
+    #[error(transparent)]
+    Layout(#[from] layout::LayoutError),
     /// The pool's objects were given up, and its drives may still hold outdated ones.
     #[error(
         "the pool was abandoned: remove it from the drive list, and erase its drives before you add them again"

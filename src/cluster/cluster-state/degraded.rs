@@ -230,7 +230,7 @@ impl ClusterState {
 
     /// Collects the Raft status of this node and of every peer that responds.
     pub(crate) async fn survey(&self) -> BTreeMap<u64, PeerRaftStatus> {
-        let mut peers: Vec<u64> = self.nodes.keys().copied().collect();
+        let mut peers: Vec<u64> = self.nodes().keys().copied().collect();
         peers.retain(|node| *node != self.node);
         let mut nodes = query_raft_status(
             Arc::clone(&self.raw_transport),
@@ -319,6 +319,7 @@ impl ClusterState {
 pub(crate) async fn follow_peers(cluster_state: Weak<ClusterState>) {
     let mut is_current = false;
     while let Some(cluster_state) = cluster_state.upgrade() {
+        cluster_state.count_clocks();
         let nodes = cluster_state.survey().await;
         let newest = nodes
             .iter()

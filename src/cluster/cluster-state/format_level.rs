@@ -74,7 +74,8 @@ impl Command {
                 | PoolChange::Drain { .. }
                 | PoolChange::Rebalance
                 | PoolChange::Stop
-                | PoolChange::SetLayout { .. }
+                | PoolChange::SetRegistry { .. }
+                | PoolChange::ChangeDrives { .. }
                 | PoolChange::StartRelocation { .. }
                 | PoolChange::FinishRelocation { .. }
                 | PoolChange::Abandon { .. }
@@ -94,6 +95,7 @@ impl Command {
                 ..
             }
             | Self::Bootstrap { .. }
+            | Self::Layout { .. }
             | Self::GrantAllSlots { .. }
             | Self::GrantLeases { .. }
             | Self::AdmitDrive { .. }
@@ -220,7 +222,7 @@ impl ClusterState {
             }
             let (_, members) = self.machine.last_applied();
             let mut lacking: BTreeSet<u64> = members.nodes().map(|(node, _)| node.node()).collect();
-            lacking.extend(self.nodes.keys());
+            lacking.extend(self.nodes().keys());
             let supports = |node: &u64| {
                 if *node == self.node {
                     level <= SUPPORTED_LEVEL
@@ -230,7 +232,9 @@ impl ClusterState {
                         .is_some_and(|levels| levels.contains(&level.0))
                 }
             };
-            lacking.retain(|node| !supports(node) && !self.removed_nodes.contains(node));
+            lacking.retain(|node| {
+                !supports(node) && !self.is_removed(*node) && !self.is_absent(*node)
+            });
             if !lacking.is_empty() {
                 return Err(RaiseLevelError::Unsupported(self.node_addresses(&lacking)));
             }

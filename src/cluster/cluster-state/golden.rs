@@ -8,6 +8,7 @@ use std::sync::Arc;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use drive::{Drive, MemoryDrive, MetaWrite};
+use layout::{DriveRole, Layout, LayoutChange};
 use openraft::RaftSnapshotBuilder;
 use openraft::storage::{RaftLogStorage, RaftLogStorageExt};
 use serde::Serialize;
@@ -23,11 +24,11 @@ use crate::recovery::LocalRaftState;
 use crate::secret::ClusterSecret;
 use crate::view::StateImage;
 
-const ENTRIES: &str = include_str!("golden/level-8/entries.jsonl");
-const OUTCOMES: &str = include_str!("golden/level-8/outcomes.jsonl");
-const IMAGE: &str = include_str!("golden/level-8/image.json");
-const DRIVE: &str = include_str!("golden/level-8/drive.json");
-const BACKUP: &[u8] = include_bytes!("golden/level-8/backup.bin");
+const ENTRIES: &str = include_str!("golden/level-9/entries.jsonl");
+const OUTCOMES: &str = include_str!("golden/level-9/outcomes.jsonl");
+const IMAGE: &str = include_str!("golden/level-9/image.json");
+const DRIVE: &str = include_str!("golden/level-9/drive.json");
+const BACKUP: &[u8] = include_bytes!("golden/level-9/backup.bin");
 
 fn secret() -> ClusterSecret {
     ClusterSecret::from_bytes([7; 32])
@@ -117,7 +118,7 @@ fn backup_decrypts() {
 #[test]
 fn rollout_commands_apply_without_losing_a_field() {
     let mut state = parse::<StateImage>(IMAGE).state;
-    for (index, line) in (1000..).zip(include_str!("golden/level-8/rollouts.jsonl").lines()) {
+    for (index, line) in (1000..).zip(include_str!("golden/level-9/rollouts.jsonl").lines()) {
         let command = parse(line);
         assert_eq!(state.apply(index, &command), Ok(()));
         assert_preserves(&command, line);
@@ -144,7 +145,7 @@ fn apply_commands(first_index: u64, commands: &str) -> crate::State {
 
 #[test]
 fn bucket_settings_apply_without_losing_a_field() {
-    let state = apply_commands(2000, include_str!("golden/level-8/bucket-settings.jsonl"));
+    let state = apply_commands(2000, include_str!("golden/level-9/bucket-settings.jsonl"));
     let lock = r#"{"default_retention":{"mode":"Compliance","period":{"Years":7}}}"#;
     let expected = format!(r#"{{"versioning":"Enabled","object_lock":{lock}}}"#);
     assert_preserves(&state.buckets["locked"], &expected);
@@ -156,8 +157,32 @@ fn bucket_settings_apply_without_losing_a_field() {
 }
 
 #[test]
+fn layout_commands_yield_the_layout_that_a_restored_state_adopts() {
+    let state = apply_commands(1000, include_str!("golden/level-9/layouts.jsonl"));
+    let change = LayoutChange::Adopt(Box::new(Layout::clone(&state.layouts[&0])));
+    let command = crate::Command::Layout { pool: 0, change };
+    let golden = include_str!("golden/level-9/layout-adoption.jsonl");
+    assert_preserves(&command, golden);
+    assert_eq!(command, parse(golden));
+
+    let mut restored = parse::<StateImage>(IMAGE).state;
+    restored.generation = 1;
+    assert_eq!(restored.apply(1, &command), Ok(()));
+    assert_eq!(restored.layouts[&0].drives, state.layouts[&0].drives);
+    // The files omit the default role.
+    assert_preserves(&DriveRole::default(), r#""Active""#);
+}
+
+#[test]
+fn layout_errors_keep_their_names() {
+    for name in ["Conflict", "Malformed", "Unconfirmed", "InUse", "NoQuorum"] {
+        parse::<crate::CommandError>(&format!(r#"{{"Layout":"{name}"}}"#));
+    }
+}
+
+#[test]
 fn standby_commands_apply_without_losing_a_field() {
-    let state = apply_commands(5000, include_str!("golden/level-8/standby.jsonl"));
+    let state = apply_commands(5000, include_str!("golden/level-9/standby.jsonl"));
     let sites = r#"{"sites":{"standby":{"deleted_buckets":["y"]},"primary":{"complete_ms":10}}}"#;
     assert_preserves(&state, sites);
     let bucket = r#"{"replication":{"standby":{"id":8001,"identity":"b","since_ms":7,
@@ -168,13 +193,13 @@ fn standby_commands_apply_without_losing_a_field() {
 
 #[test]
 fn object_quota_applies_and_outlasts_a_change_of_the_size_limit() {
-    let state = apply_commands(6000, include_str!("golden/level-8/quota.jsonl"));
+    let state = apply_commands(6000, include_str!("golden/level-9/quota.jsonl"));
     assert_preserves(&state.buckets["limited"], r#"{"quota":7,"object_quota":6}"#);
 }
 
 #[test]
 fn rate_limits_and_retained_quotas_keep_their_fields() {
-    let state = apply_commands(6000, include_str!("golden/level-8/tenants.jsonl"));
+    let state = apply_commands(6000, include_str!("golden/level-9/tenants.jsonl"));
     let expected = r#"{"retained_quotas":[{"bucket":"gone","bytes":5,"objects":6}],
         "rate_limits":{"users":{"ann":{"requests":1,"bandwidth":2}},"buckets":{"*":{}}}}"#;
     assert_preserves(&state, expected);
@@ -182,15 +207,23 @@ fn rate_limits_and_retained_quotas_keep_their_fields() {
 
 #[test]
 fn job_commands_apply_without_losing_a_field() {
-    let state = apply_commands(1000, include_str!("golden/level-8/jobs.jsonl"));
+    let state = apply_commands(1000, include_str!("golden/level-9/jobs.jsonl"));
     let expected = r#"{"checkpoints":{"lifecycle/0":"[]"},
         "controls":{"budget":40,"paused":["upload-expiry"],"speeds":{"scrub":30}}}"#;
     assert_preserves(&state.jobs, expected);
 }
 
 #[test]
+fn parity_commands_apply_without_losing_a_field() {
+    let state = apply_commands(1000, include_str!("golden/level-9/parity.jsonl"));
+    let expected = r#"{"parity":{"0":{"last_scan":2,"applied_scan":1,"generation":0,
+        "applied":{"standard":2,"reduced":1},"highest":{"standard":3,"reduced":1}}}}"#;
+    assert_preserves(&state.jobs, expected);
+}
+
+#[test]
 fn bulk_job_commands_apply_without_losing_a_field() {
-    let state = apply_commands(1000, include_str!("golden/level-8/bulk-jobs.jsonl"));
+    let state = apply_commands(1000, include_str!("golden/level-9/bulk-jobs.jsonl"));
     let expected = r#"{"request":{"continueOnError":true},"bucket_ids":[null,null],
         "caller":{"session_token":""},"is_orphaned":false,"state":"stopped",
         "progress":{"after":"a/k"},"attempt":1,"started_ms":3,"updated_ms":6}"#;
@@ -199,14 +232,14 @@ fn bulk_job_commands_apply_without_losing_a_field() {
 
 #[test]
 fn setup_commands_apply_without_losing_a_field() {
-    let state = apply_commands(1000, include_str!("golden/level-8/setup.jsonl"));
+    let state = apply_commands(1000, include_str!("golden/level-9/setup.jsonl"));
     let expected = r#"{"applied":"ab","started":"ab","handled":{"1":"ab","2":"ab"}}"#;
     assert_preserves(&state.setup, expected);
 }
 
 #[test]
 fn ldap_commands_apply_without_losing_a_field() {
-    let state = apply_commands(6000, include_str!("golden/level-8/ldap.jsonl"));
+    let state = apply_commands(6000, include_str!("golden/level-9/ldap.jsonl"));
     let users = &state.identities.users;
     let first = r#"{"groups":["cn=y,o=z"],"ldap_groups":["cn=x,o=z","cn=y,o=z"],
         "lookup_failure":{"since_ms":3,"count":1,"suspension":"LookupFailed"}}"#;
@@ -217,7 +250,7 @@ fn ldap_commands_apply_without_losing_a_field() {
 
 #[test]
 fn leveled_commands_apply_without_losing_a_field() {
-    let state = apply_commands(4000, include_str!("golden/level-8/bucket-id.jsonl"));
+    let state = apply_commands(4000, include_str!("golden/level-9/bucket-id.jsonl"));
     let bucket = &state.buckets["random"];
     assert_eq!(bucket.id().as_u64(), 18_000_000_000_000_000_001);
     assert!(bucket.object_lock.is_some());
@@ -229,7 +262,7 @@ fn leveled_commands_apply_without_losing_a_field() {
 
 #[test]
 fn notification_and_replication_commands_apply_without_losing_a_field() {
-    let state = apply_commands(3000, include_str!("golden/level-8/replication.jsonl"));
+    let state = apply_commands(3000, include_str!("golden/level-9/replication.jsonl"));
     let rules = r#"{"notification":[{"filter":{"prefix":"p/","suffix":".jpg"}},{"id":""}]}"#;
     assert_preserves(&state.buckets["events"], rules);
     let replication = r#"{"replication":{"rules":[{"rule":{"id":"a"},"since_ms":5}],"targets":[{"id":2,

@@ -146,9 +146,11 @@ impl ClusterStateConfig {
 
 /// A node's handle to the Raft group and to its replica of the [`State`].
 pub struct ClusterState {
+    address: String,
     pub(crate) node: u64,
-    pub(crate) nodes: BTreeMap<u64, NodeConfig>,
-    pub(crate) removed_nodes: BTreeSet<u64>,
+    pub(crate) nodes: Mutex<Arc<BTreeMap<u64, NodeConfig>>>,
+    pub(crate) removed_nodes: Mutex<BTreeSet<u64>>,
+    is_single_node: bool,
     pub(crate) raft: Raft,
     pub(crate) log: LogStore,
     pub(crate) member: MemberId,
@@ -189,7 +191,7 @@ pub struct ClusterState {
     pub(crate) last_synced_at: Mutex<Instant>,
     /// The limits that this node attaches to the commands it proposes.
     limits: Mutex<Limits>,
-    tasks: Mutex<JoinSet<()>>,
+    pub(crate) tasks: Mutex<JoinSet<()>>,
 }
 
 impl ClusterState {
@@ -256,10 +258,16 @@ impl ClusterState {
         let network = MemberNetwork::new(Arc::clone(&config.transport), machine.clone());
         let raft = start_raft(&config, member, network.clone(), &log).await?;
         let cluster_state = Arc::new(Self {
+            address: config
+                .nodes
+                .get(&config.node)
+                .map(|node| node.address.clone())
+                .unwrap_or_default(),
             node: config.node,
             time: Arc::new(ClusterTime::new(config.wall_clock, config.nodes.len())),
-            nodes: config.nodes,
-            removed_nodes: config.removed_nodes,
+            is_single_node: config.nodes.len() <= 1,
+            nodes: Mutex::new(Arc::new(config.nodes)),
+            removed_nodes: Mutex::new(config.removed_nodes),
             raft,
             log,
             member,
@@ -294,7 +302,7 @@ impl ClusterState {
 
     fn spawn_tasks(self: &Arc<Self>, snapshot_every: u64) {
         let mut tasks = self.tasks.lock();
-        for peer in self.nodes.keys().filter(|node| **node != self.node) {
+        for peer in self.nodes().keys().filter(|node| **node != self.node) {
             tasks.spawn(probe_loop(Arc::downgrade(self), *peer));
         }
         let machine = self.machine.clone();
@@ -343,7 +351,7 @@ impl ClusterState {
     }
 
     pub(crate) fn is_single_node(&self) -> bool {
-        self.nodes.len() <= 1
+        self.is_single_node
     }
 
     /// Waits until there is a leader, the local view includes everything committed by then, and
@@ -627,18 +635,21 @@ impl ClusterState {
 
     /// Returns the address of this node, which is empty in a single-node deployment.
     pub fn address(&self) -> &str {
-        self.nodes.get(&self.node).map_or("", |node| &node.address)
+        &self.address
     }
 
     /// Returns the IDs and addresses of the other nodes of all active pools, including offline
-    /// nodes but not removed ones.
+    /// nodes but not removed or [absent](Self::is_absent) ones.
     pub fn peers(&self) -> Vec<(u64, String)> {
-        let nodes = self
-            .nodes
+        let nodes = self.nodes();
+        let nodes = nodes
             .iter()
             .map(|(node, member)| (*node, member.address.clone()));
         let is_active_peer = |node| {
-            node != self.node && !self.removed_nodes.contains(&node) && self.is_in_active_pool(node)
+            node != self.node
+                && !self.is_removed(node)
+                && !self.is_absent(node)
+                && self.is_in_active_pool(node)
         };
         nodes.filter(|(node, _)| is_active_peer(*node)).collect()
     }
@@ -848,6 +859,19 @@ impl ClusterState {
         Box::pin(self.machine.refresh_pools())
     }
 
+    /// Moves this node's copy to `drives`, durably. `pools` are those in which it has any drive.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::TooFewDrives`] without a majority of both the current and the new drives.
+    pub fn set_mirror_drives(
+        &self,
+        drives: Vec<Arc<dyn Drive>>,
+        pools: BTreeSet<u16>,
+    ) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(self.machine.set_mirror_drives(drives, pools))
+    }
+
     /// Stops Raft and the background tasks.
     pub fn close(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
@@ -871,6 +895,7 @@ async fn refresh_loop(cluster_state: Weak<ClusterState>) {
         let Some(cluster_state) = cluster_state.upgrade() else {
             return;
         };
+        cluster_state.count_clocks();
         // A failure shows up as growing staleness.
         let _ = cluster_state.barrier().await;
     }

@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use admin_types::jobs::{ControlChange, JobControls};
 use serde::{Deserialize, Serialize};
 
+use crate::parity::{ParityChange, StoredParity};
+
 /// The replicated state of background jobs.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Jobs {
@@ -13,6 +15,9 @@ pub struct Jobs {
     /// The positions of unfinished passes: at most one per kind of job and erasure set. Names and
     /// values are opaque to this crate.
     pub checkpoints: BTreeMap<String, String>,
+    /// The parity of stored versions, by pool.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub parity: BTreeMap<u16, StoredParity>,
 }
 
 /// A change to [`Jobs`].
@@ -20,6 +25,8 @@ pub struct Jobs {
 pub enum JobsChange {
     /// Changes a control.
     Control(ControlChange),
+    /// Changes the stored parity of a pool.
+    Parity(u16, ParityChange),
     /// Replaces a checkpoint.
     Checkpoint {
         /// Its name.
@@ -34,9 +41,14 @@ impl Jobs {
         *self == Self::default()
     }
 
-    pub(crate) fn apply(&mut self, change: &JobsChange) {
+    pub(crate) fn apply(&mut self, change: &JobsChange, generation: u16) {
         match change {
             JobsChange::Control(change) => self.controls.apply(*change),
+            JobsChange::Parity(pool, change) => self
+                .parity
+                .entry(*pool)
+                .or_default()
+                .apply(*change, generation),
             JobsChange::Checkpoint { name, value } => {
                 match value {
                     Some(value) => self.checkpoints.insert(name.clone(), value.clone()),

@@ -59,11 +59,14 @@ mod identities;
 mod indexed_map;
 mod jobs;
 mod keys;
+mod layouts;
 mod limits;
 mod links;
 mod member;
 mod mirror;
 mod node_ca;
+mod nodes;
+mod parity;
 mod policy_text;
 mod pools;
 mod probe;
@@ -111,8 +114,12 @@ pub use keys::{
     KeyRotateSpec, KeysChange, MasterKeyState, RewrapJob, RewrapJobState, RewrapProgress,
 };
 pub use limits::{ANONYMOUS_PRINCIPAL, Limit, LimitExceeded, Limits, Principal, ROOT_PRINCIPAL};
-pub use mirror::{PositionStore, RaftPosition, can_read_records, without_failed_pools};
+pub use mirror::{
+    MirrorMembers, PositionStore, RaftPosition, can_read_records, without_failed_pools,
+};
 pub use node_ca::{CaPhase, CaVersion, NodeCa};
+pub use nodes::RegistryUpdate;
+pub use parity::{ParityChange, StoredParity};
 pub use policy_text::PolicyText;
 pub use pools::{Pools, RelocationStats, Transfer};
 pub use raft::SnapshotStats;

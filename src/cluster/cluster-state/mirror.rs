@@ -6,6 +6,7 @@
 mod catch_up;
 mod chunks;
 mod exclusion;
+mod members;
 mod position;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -21,6 +22,7 @@ use drive::{Drive, MetaWrite, Status};
 pub use exclusion::without_failed_pools;
 use futures_util::future::{BoxFuture, join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt};
+pub use members::MirrorMembers;
 pub(crate) use position::PositionRecorder;
 pub use position::{PositionStore, RaftPosition};
 use tokio::sync::Mutex;
@@ -31,6 +33,7 @@ use crate::error::Error;
 use crate::mirror::catch_up::{INCOMPLETE_KEY, Update, is_incomplete, update_drive};
 use crate::mirror::chunks::ChunkSet;
 use crate::mirror::exclusion::{Exclusions, GroupReplies, HISTORY_RECORD};
+use crate::mirror::members::{MEMBERS_RECORD, StoredMembers};
 use crate::raft::check_record;
 use crate::record_cipher::StateCipher;
 
@@ -124,9 +127,10 @@ pub(crate) async fn read_only_records(
     recorded: u64,
 ) -> Result<Records, Error> {
     let drives = &mut drives.to_vec();
+    let stored = StoredMembers::load(drives, cipher).await;
     Exclusions::load(drives, cipher, &mut PeerFallback::None).await?;
     let copies = DriveCopies::read(drives, cipher, drives.len().div_ceil(2)).await?;
-    if !copies.has_read_quorum(drives) {
+    if !copies.has_read_quorum(drives, stored.missing) {
         return Err(Error::TooFewDrives);
     }
     if copies.sequence() < recorded {
@@ -141,6 +145,7 @@ pub(crate) async fn read_only_records(
 
 /// A key-value store that is replicated over the local drives.
 pub(crate) struct Mirror {
+    members: MirrorMembers,
     exclusions: Exclusions,
     drives: Vec<Arc<dyn Drive>>,
     cipher: StateCipher,
@@ -268,7 +273,7 @@ impl DriveCopies {
 
     /// Whether no acknowledged record can be missing. The intact drives that responded must overlap
     /// every majority. A rebuilding drive is not intact, since it may have lost records.
-    fn has_read_quorum(&self, drives: &[Arc<dyn Drive>]) -> bool {
+    fn has_read_quorum(&self, drives: &[Arc<dyn Drive>], missing: usize) -> bool {
         let is_complete = |drive: &Arc<dyn Drive>| drive.status() != Status::Rebuilding;
         let replies = drives.iter().zip(&self.scans).zip(&self.outdated);
         let intact = replies.filter(|((drive, scan), outdated)| {
@@ -277,7 +282,7 @@ impl DriveCopies {
                 && !**outdated
         });
         self.scans.iter().flatten().all(Vec::is_empty)
-            || intact.count() >= drives.len() - drives.len() / 2
+            || intact.count() >= (drives.len() + missing).div_ceil(2)
     }
 
     /// Derives a lineage ID from the responding drives and the sequence number, a combination that
@@ -320,12 +325,15 @@ fn raft_records(newest: &NewestRecords) -> Records {
     let records = newest.iter();
     let records = records.map(|(key, (_, content))| (record_name(key), content.clone()));
     records
-        .filter(|(name, _)| name != LINEAGE_RECORD && name != HISTORY_RECORD)
+        .filter(|(name, _)| {
+            ![LINEAGE_RECORD, HISTORY_RECORD, MEMBERS_RECORD].contains(&name.as_str())
+        })
         .collect()
 }
 
 /// The result of reading a node's drives, before anything is written to them.
 pub(crate) struct MirrorScan {
+    stored: StoredMembers,
     exclusions: Exclusions,
     drives: Vec<Arc<dyn Drive>>,
     added: Vec<Arc<dyn Drive>>,
@@ -355,9 +363,11 @@ impl MirrorScan {
     ) -> Result<Self, Error> {
         let is_added = |drive: &Arc<dyn Drive>| added.contains(&drive.identity().drive);
         let (added, mut drives): (Vec<_>, Vec<_>) = drives.into_iter().partition(is_added);
+        let mut stored = StoredMembers::load(&mut drives, &cipher).await;
+        stored.members.include_pools_of(&added);
         let exclusions = Exclusions::load(&mut drives, &cipher, &mut fallback).await?;
         let copies = DriveCopies::read(&drives, &cipher, exclusions.quorum(drives.len())).await?;
-        let mut is_intact = copies.has_read_quorum(&drives);
+        let mut is_intact = copies.has_read_quorum(&drives, stored.missing);
         if is_intact && copies.sequence() < recorded {
             if fallback == PeerFallback::None {
                 return Err(Error::Outdated);
@@ -383,6 +393,7 @@ impl MirrorScan {
         }
         Ok(Self {
             exclusions,
+            stored,
             drives,
             added,
             cipher,
@@ -416,7 +427,11 @@ impl MirrorScan {
     pub(crate) async fn open(self) -> Result<(Mirror, Records), Error> {
         let mut drives = self.drives;
         let mut copies = self.copies;
-        let sequence = copies.sequence().max(self.recorded) + SEQUENCE_GAP;
+        let sequence = copies
+            .sequence()
+            .max(self.recorded)
+            .max(self.stored.sequence)
+            + SEQUENCE_GAP;
         // Keep the lineage of an intact copy even if it is discarded. The drives of a removed pool
         // may be configured again and form a majority, which would outvote a new lineage.
         let lineage = match copies.newest.get(&record_key(LINEAGE_RECORD)) {
@@ -435,6 +450,7 @@ impl MirrorScan {
         copies.scans.extend(scan_all(&self.added, PREFIX).await);
         drives.extend(self.added);
         let mirror = Mirror {
+            members: self.stored.members,
             exclusions,
             drives,
             cipher: self.cipher,
@@ -462,6 +478,7 @@ impl Mirror {
     /// Returns an empty mirror on which every write fails.
     pub(crate) fn without_drives(cipher: StateCipher) -> Self {
         Self {
+            members: MirrorMembers::default(),
             exclusions: Exclusions::default(),
             drives: Vec::new(),
             cipher,
@@ -477,6 +494,7 @@ impl Mirror {
     }
 
     /// Opens the mirror of a node that cannot fall back on peers.
+    #[cfg(test)]
     pub(crate) async fn open(
         drives: Vec<Arc<dyn Drive>>,
         cipher: StateCipher,
@@ -488,9 +506,10 @@ impl Mirror {
 
     /// Removes every record, readable or not, and returns an empty mirror.
     pub(crate) async fn clear(
-        drives: Vec<Arc<dyn Drive>>,
+        mut drives: Vec<Arc<dyn Drive>>,
         cipher: StateCipher,
     ) -> Result<Self, Error> {
+        let stored = StoredMembers::load(&mut drives, &cipher).await;
         let scans = scan_all(&drives, PREFIX).await;
         if scans.iter().filter(|scan| scan.is_ok()).count() <= drives.len() / 2 {
             return Err(Error::TooFewDrives);
@@ -503,7 +522,9 @@ impl Mirror {
             newest,
         };
         copies.discard(&drives, &cipher).await?;
-        let (mirror, _) = Self::open(drives, cipher).await?;
+        let scan =
+            MirrorScan::read(drives, &BTreeSet::new(), cipher, PeerFallback::None, 0).await?;
+        let (mirror, _) = MirrorScan { stored, ..scan }.open().await?;
         Ok(mirror)
     }
 
@@ -544,7 +565,10 @@ impl Mirror {
         let content = Some(self.lineage.clone());
         let lineage_record = RecordChange { name, content };
         if !self.is_sequence_reserved {
-            self.write_once(&[&lineage_record], &|_| true).await?;
+            // This also supersedes a change of the members that reached only a minority.
+            let members = self.members.to_record();
+            let records = Vec::from_iter(members.iter().chain([&lineage_record]));
+            self.write_once(&records, &|_| true).await?;
             self.is_sequence_reserved = true;
         }
         let is_first = !self.newest.contains_key(&record_key(LINEAGE_RECORD));

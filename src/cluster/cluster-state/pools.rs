@@ -293,6 +293,7 @@ impl State {
         let removed: BTreeSet<u16> = removed.collect();
         assignments.retain(|(pool, ..), _| !removed.contains(pool));
         pools.drained.retain(|pool| !removed.contains(pool));
+        self.layouts.retain(|pool, _| !removed.contains(pool));
     }
 }
 
@@ -330,6 +331,7 @@ mod tests {
         let grow = PoolChange::Expand {
             drives: (0..4).map(positioned).collect(),
             used: false,
+            layouts: BTreeMap::new(),
         };
         let mut apply = |index, change| state.apply(index, &Command::Pools(change)).unwrap();
         apply(1, grow);
@@ -348,8 +350,8 @@ mod tests {
         let balanced = true;
         apply(3, PoolChange::StartRelocation { slots, balanced });
         let pools = BTreeSet::from([1]);
-        let layout = "{}".to_owned();
-        apply(4, PoolChange::SetLayout { layout, pools });
+        let registry = crate::RegistryUpdate::new(&State::default(), String::new());
+        apply(4, PoolChange::SetRegistry { registry, pools });
         let has: Vec<bool> = (0..4).map(|pool| state.has_pool(pool)).collect();
         assert_eq!(has, [true, true, false, true]);
     }
@@ -367,6 +369,7 @@ mod tests {
             Command::Pools(PoolChange::Expand {
                 drives: (0..).zip(drives).map(positioned).collect(),
                 used: false,
+                layouts: BTreeMap::new(),
             })
         };
         let mut state = State::default();
@@ -391,7 +394,11 @@ mod tests {
                 index,
                 drive,
             }];
-            Command::Pools(PoolChange::Expand { drives, used })
+            Command::Pools(PoolChange::Expand {
+                drives,
+                used,
+                layouts: BTreeMap::new(),
+            })
         };
         let mut state = State::default();
         for (pool, drive) in [(0, "a"), (1, "b"), (2, "c")] {

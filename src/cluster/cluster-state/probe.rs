@@ -16,9 +16,11 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const PROBE_RETRY_DELAY: Duration = Duration::from_millis(200);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Probes one peer until the handle is dropped.
+/// Probes one peer until it is removed or the handle is dropped.
 pub(crate) async fn probe_loop(cluster_state: Weak<ClusterState>, peer: u64) {
-    while let Some(cluster_state) = cluster_state.upgrade() {
+    while let Some(cluster_state) = cluster_state.upgrade()
+        && cluster_state.nodes().contains_key(&peer)
+    {
         let responded = cluster_state.probe(peer).await;
         cluster_state.evaluate_links();
         drop(cluster_state);

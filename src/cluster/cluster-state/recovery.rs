@@ -341,6 +341,8 @@ impl State {
                 self.buckets.insert(name.clone(), bucket.into());
             }
             self.pools.clone_from(&local.pools);
+            self.layouts.clone_from(&local.layouts);
+            self.registry.clone_from(&local.registry);
             return self;
         }
         for assignment in self.assignments.values_mut() {

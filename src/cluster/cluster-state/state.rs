@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use admin_types::tenants::{RateLimit, RateLimits, Scope};
 use drive::FormatLevel;
+use layout::Layout;
 use rollout::RolloutState;
 use serde::{Deserialize, Serialize};
 use types::{Epoch, Slot};
@@ -48,7 +49,7 @@ pub struct DriveAssignment {
     /// The drive's ID, in UUID form. Empty after a restore, until the drive at this position is
     /// activated.
     pub drive: String,
-    /// The epoch of the drive's admission. The highest one in a set is the set's membership epoch
+    /// The epoch of the drive's admission. The highest one in a pool is the pool's membership epoch
     /// (commit rule 10, drive admission).
     pub admitted_epoch: u64,
     /// Whether the drive counts toward quorum. `false` while it is being rebuilt.
@@ -124,6 +125,8 @@ pub struct State {
     pub leases: Vec<Lease>,
     /// Slot ownership and relocations between pools.
     pub pools: Pools,
+    /// The drives and rows of each pool.
+    pub layouts: BTreeMap<u16, Shared<Layout>>,
     /// Users, groups and policies.
     pub identities: Shared<Identities>,
     /// The keys that sign session tokens.
@@ -132,8 +135,8 @@ pub struct State {
     pub settings: Shared<Settings>,
     /// Rotations of master keys, and re-wraps.
     pub keys: Shared<MasterKeyState>,
-    /// The serialised numbering of nodes and pools. Opaque to this crate.
-    pub layout: String,
+    /// The serialised numbers and endpoints of nodes, pools and drives. Opaque to this crate.
+    pub registry: String,
     /// The CA of the node certificates.
     #[serde(default, skip_serializing_if = "NodeCa::is_initial")]
     pub node_ca: NodeCa,
@@ -177,7 +180,12 @@ impl State {
                 deployment,
                 drives,
                 slot_owners,
-            } => self.bootstrap(epoch, deployment, drives, slot_owners)?,
+                layouts,
+            } => {
+                self.bootstrap(epoch, deployment, drives, slot_owners)?;
+                self.insert_layouts(layouts, epoch);
+            }
+            Command::Layout { pool, change } => self.change_layout(epoch, *pool, change)?,
             Command::Pools(change) => self.apply_pool_change(epoch, change)?,
             Command::GrantAllSlots { node, incarnation } => {
                 self.grant_all(epoch, *node, *incarnation)
@@ -235,7 +243,7 @@ impl State {
             Command::SetNodeCa(next) => self.node_ca.advance_to(next)?,
             Command::SetRollouts(next) => self.set_rollouts(next)?,
             Command::Sites(change) => self.apply_site_change(change)?,
-            Command::Jobs(change) => self.jobs.make_mut().apply(change),
+            Command::Jobs(change) => self.jobs.make_mut().apply(change, self.generation),
             Command::BulkJob { id, change, now_ms } => {
                 self.change_bulk_job(*id, change, *now_ms)?
             }
@@ -332,12 +340,26 @@ impl State {
 
     fn apply_pool_change(&mut self, epoch: Epoch, change: &PoolChange) -> Result<(), CommandError> {
         match change {
-            PoolChange::Expand { drives, used } => {
+            PoolChange::Expand {
+                drives,
+                used,
+                layouts,
+            } => {
                 self.pools.check_not_abandoned(drives)?;
                 // Work on a copy, so that no drive is assigned if one of them is rejected.
                 let mut expanded = self.clone();
                 expanded.add_pools(epoch, drives)?;
                 *self = expanded;
+                // After a restore, the drives of a used pool may have a newer layout.
+                let may_be_outdated = *used && self.generation > 0;
+                self.insert_layouts(
+                    layouts,
+                    if may_be_outdated {
+                        Epoch::default()
+                    } else {
+                        epoch
+                    },
+                );
                 self.pools.stopped = false;
                 if *used {
                     let pools = &self.pool_numbers() - &self.pools.abandoned;
@@ -383,19 +405,37 @@ impl State {
             }
             PoolChange::Progress { pool, moved } => self.pools.record_progress(*pool, *moved),
             PoolChange::Stop => self.pools.stopped = true,
-            PoolChange::SetLayout { layout, pools } => {
-                self.layout.clone_from(layout);
+            PoolChange::ChangeDrives {
+                registry,
+                pool,
+                change,
+            } => {
+                let registry = registry.check(self)?;
+                self.change_layout(epoch, *pool, change)?;
+                self.registry = registry;
+            }
+            PoolChange::SetRegistry { registry, pools } => {
+                self.registry = registry.check(self)?;
                 self.remove_unconfigured_pools(pools);
             }
         }
         Ok(())
     }
 
-    /// Returns the membership epoch of an erasure set: the epoch of its latest drive admission.
-    pub fn membership_epoch(&self, pool: u16, set: u16) -> Epoch {
+    /// Returns the epoch at which the drive at `(pool, set, index)` was last admitted.
+    pub fn admission_epoch(&self, address: (u16, u16, u8)) -> Epoch {
+        Epoch::from_u64(
+            self.assignments
+                .get(&address)
+                .map_or(0, |assigned| assigned.admitted_epoch),
+        )
+    }
+
+    /// Returns the membership epoch of a pool: the epoch of its latest drive admission.
+    pub fn membership_epoch(&self, pool: u16) -> Epoch {
         let assignments = self
             .assignments
-            .range((pool, set, 0)..=(pool, set, u8::MAX));
+            .range((pool, 0, 0)..=(pool, u16::MAX, u8::MAX));
         Epoch::from_u64(
             assignments
                 .map(|(_, assignment)| assignment.admitted_epoch)
@@ -502,9 +542,16 @@ impl State {
     }
 
     fn activate_drive(&mut self, positioned: &PositionedDrive) -> Result<(), CommandError> {
-        let assignment =
-            self.assignments
-                .get_mut(&(positioned.pool, positioned.set, positioned.index));
+        let position = (positioned.pool, positioned.set, positioned.index);
+        if self.may_lack_drives(positioned.pool) {
+            self.assignments.entry(position).or_insert(DriveAssignment {
+                drive: String::new(),
+                admitted_epoch: 0,
+                in_quorum: true,
+                accept_stale: false,
+            });
+        }
+        let assignment = self.assignments.get_mut(&position);
         let assignment = assignment
             .filter(|assignment| {
                 assignment.drive == positioned.drive || assignment.drive.is_empty()
@@ -580,6 +627,7 @@ mod tests {
                     deployment: "d".into(),
                     drives,
                     slot_owners: Vec::new(),
+                    layouts: BTreeMap::new(),
                 },
             )
             .unwrap();
@@ -591,8 +639,8 @@ mod tests {
                 },
             )
             .unwrap();
-        assert_eq!(state.membership_epoch(0, 0), Epoch::new(0, 9));
-        assert_eq!(state.membership_epoch(0, 1), Epoch::new(0, 1));
+        assert_eq!(state.membership_epoch(0), Epoch::new(0, 9));
+        assert_eq!(state.admission_epoch((0, 1, 0)), Epoch::new(0, 1));
         assert!(!state.assignments[&(0, 0, 1)].in_quorum);
         assert_eq!(
             state.apply(

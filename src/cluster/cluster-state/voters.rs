@@ -12,6 +12,7 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use layout::Labels;
 use openraft::{BasicNode, ChangeMembers};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -46,8 +47,8 @@ const WARN_INTERVAL: Duration = Duration::from_secs(5);
 /// records, because the state would be lost if all nodes did so at once.
 pub(crate) async fn wait_for_peer_quorum(config: &ClusterStateConfig) {
     let reason = if config.has_removed_drives {
-        "a pool was removed from the drive list. If this applies to most nodes, add it back; \
-             remove a decommissioned pool one node at a time"
+        "a pool was removed from the drive list. If this applies to most nodes, add it back, \
+         and decommission it first"
     } else {
         "too many local drives are new or outdated. If this applies to most nodes, run \
              `sarsen cluster-state recover` or `restore`"
@@ -124,10 +125,11 @@ impl ClusterState {
     /// Returns the voters of a new group, all from the first pool. The leader adds other nodes
     /// later.
     fn initial_voters(&self) -> BTreeSet<u64> {
-        let first = self.nodes.values().flat_map(|node| &node.pools).min();
+        let nodes = self.nodes();
+        let first = nodes.values().flat_map(|node| &node.pools).min();
         let is_initial_voter =
             |node: &NodeConfig| first.is_none_or(|first| node.pools.contains(first));
-        let initial_voters = self.nodes.iter().filter(|(_, node)| is_initial_voter(node));
+        let initial_voters = nodes.iter().filter(|(_, node)| is_initial_voter(node));
         rank_candidates(initial_voters)
             .into_iter()
             .take(VOTERS_MAX)
@@ -137,7 +139,8 @@ impl ClusterState {
     /// Whether a node has drives in an active pool. True for all nodes before bootstrap.
     pub(crate) fn is_in_active_pool(&self, node: u64) -> bool {
         let state = self.view();
-        let pools = self.nodes.get(&node).map(|node| &node.pools);
+        let nodes = self.nodes();
+        let pools = nodes.get(&node).map(|node| &node.pools);
         let mut pools = pools.into_iter().flatten();
         state.assignments.is_empty() || pools.any(|pool| state.has_pool(*pool))
     }
@@ -146,20 +149,33 @@ impl ClusterState {
         let live = (self.live_nodes)();
         let is_offline = |node: &&u64| **node != self.node && !live.contains(node);
         let since = |node: &u64| before.get(node).copied().unwrap_or_else(Instant::now);
-        let offline = self.nodes.keys().filter(is_offline);
+        let nodes = self.nodes();
+        let offline = nodes.keys().filter(is_offline);
         offline.map(|node| (*node, since(node))).collect()
     }
 
     /// Returns the nodes selected by `include` that may be voters, best first. Nodes that have only
-    /// drained pools are skipped, because they may be removed.
+    /// draining pools or drives are skipped, because they may be removed.
     fn voter_candidates(&self, include: impl Fn(&u64) -> bool) -> Vec<u64> {
         let state = self.view();
         let is_active = |pool: &u16| state.has_pool(*pool) && !state.pools.drained.contains(pool);
-        let eligible = self
-            .nodes
+        let nodes = self.nodes();
+        let eligible = nodes.iter().filter(|(number, node)| {
+            include(number)
+                && node.pools.iter().any(is_active)
+                && !state.is_node_transient(**number)
+        });
+        let ranked = rank_candidates(eligible);
+        let labeled = |node: &u64| (*node, state.node_labels(*node).cloned().unwrap_or_default());
+        let labeled = Vec::from_iter(ranked.iter().map(labeled));
+        let eligible = if labeled
             .iter()
-            .filter(|(number, node)| include(number) && node.pools.iter().any(is_active));
-        let eligible = break_tie(rank_candidates(eligible), &self.nodes);
+            .all(|(_, labels)| *labels == Labels::default())
+        {
+            break_tie(ranked, &nodes)
+        } else {
+            spread_over_domains(labeled)
+        };
         if eligible.is_empty() {
             self.initial_voters().into_iter().collect()
         } else {
@@ -245,7 +261,7 @@ impl ClusterState {
 
     /// Returns a node's address for messages, or its number if it is not configured.
     pub(crate) fn node_address(&self, node: u64) -> String {
-        match self.nodes.get(&node) {
+        match self.nodes().get(&node) {
             Some(config) if !config.address.is_empty() => config.address.clone(),
             _ => format!("node {node}"),
         }
@@ -277,17 +293,14 @@ impl ClusterState {
         }
         let members = metrics.membership_config.membership();
         let voters: BTreeSet<MemberId> = members.voter_ids().collect();
-        let running = || {
-            self.nodes
-                .keys()
-                .filter_map(|node| self.installation(*node))
-        };
+        let nodes = self.nodes();
+        let running = || nodes.keys().filter_map(|node| self.installation(*node));
         let added: BTreeMap<MemberId, BasicNode> = running()
             .filter(|(member, _)| members.get_node(member).is_none())
             .map(|(member, _)| (member, BasicNode::default()))
             .collect();
         let has_departed = |learner: &MemberId| {
-            self.removed_nodes.contains(&learner.node())
+            self.is_removed(learner.node())
                 || self
                     .installation(learner.node())
                     .is_some_and(|(current, _)| current != *learner)
@@ -363,6 +376,46 @@ fn rank_candidates<'a>(nodes: impl Iterator<Item = (&'a u64, &'a NodeConfig)>) -
     };
     let ranked: BTreeSet<(usize, usize, u64)> = nodes.map(rank).collect();
     ranked.into_iter().map(|(.., node)| node).collect()
+}
+
+/// Reorders ranked candidates so that zones alternate, and racks within each zone.
+///
+/// With three or more zones, or else racks, it then drops candidates until none of these domains
+/// holds half of the votes. The others keep a majority when one fails.
+fn spread_over_domains(mut nodes: Vec<(u64, Labels)>) -> Vec<u64> {
+    let same_rack: fn(&Labels, &Labels) -> bool = Labels::eq;
+    let same_zone: fn(&Labels, &Labels) -> bool = |one, other| one.zone == other.zone;
+    let mut protected = None;
+    for is_same in [same_rack, same_zone] {
+        let with_round = |(at, node): (usize, &(u64, Labels))| {
+            let earlier = nodes
+                .iter()
+                .take(at)
+                .filter(|other| is_same(&other.1, &node.1));
+            (earlier.count(), node.clone())
+        };
+        let mut rounds = Vec::from_iter(nodes.iter().enumerate().map(with_round));
+        rounds.sort_by_key(|(round, _)| *round);
+        if rounds.iter().filter(|(round, _)| *round == 0).count() >= 3 {
+            protected = Some(is_same);
+        }
+        nodes = rounds.into_iter().map(|(_, node)| node).collect();
+    }
+    while let Some(is_same) = protected {
+        let voters = nodes.iter().take(VOTERS_MAX);
+        let holds_half = |node: &(u64, Labels)| {
+            2 * voters
+                .clone()
+                .filter(|other| is_same(&other.1, &node.1))
+                .count()
+                >= voters.len()
+        };
+        let Some(dropped) = nodes.iter().rposition(holds_half) else {
+            break;
+        };
+        nodes.remove(dropped);
+    }
+    nodes.into_iter().map(|(node, _)| node).collect()
 }
 
 /// Drops one candidate of a pool that would hold exactly half of four or six votes, so that the
@@ -500,5 +553,30 @@ mod tests {
             next_voters(&set(1..=4), &Vec::from_iter(3..=8), |node| *node < 7),
             set(3..=6)
         );
+    }
+
+    #[test]
+    fn no_zone_or_rack_of_three_holds_half_of_the_votes() {
+        // (zone and rack of each node, voters)
+        let table: [(&str, &[u64]); 6] = [
+            ("/a /a /a /b /b /b /c /c /c", &[1, 4, 7, 2, 5, 8, 3]),
+            ("/a /a /a /b /b /c", &[1, 4, 6, 2, 5]),
+            ("/a /a /a /a /b /c", &[1, 5, 6]),
+            ("/a /a /a /b", &[1, 4, 2, 3]),
+            ("x/a x/a x/b y/a y/a z/a", &[1, 4, 6, 3, 5]),
+            ("x/a x/a x/a x/a y/a y/a y/b y/b", &[1, 5, 7, 2, 6, 3, 8]),
+        ];
+        for (domains, expected) in table {
+            let labels = domains.split(' ').map(|domain| {
+                let (zone, rack) = domain.split_once('/').unwrap();
+                Labels {
+                    zone: zone.into(),
+                    rack: rack.into(),
+                }
+            });
+            let mut voters = spread_over_domains((1..).zip(labels).collect());
+            voters.truncate(VOTERS_MAX);
+            assert_eq!(voters, expected, "{domains}");
+        }
     }
 }

@@ -22,7 +22,7 @@ use crate::error::Error;
 use crate::failure_detector::FailureDetector;
 use crate::node_status::NodeStatus;
 use crate::pacing::Pacer;
-use crate::transport::{self, GossipOutbox, Inbox};
+use crate::transport::{self, GossipOutbox, Inbox, KnownNodes};
 use crate::validator::{DEAD_PROCESS_TTL, GossipValidator};
 
 /// Interval between gossip rounds and view updates.
@@ -57,6 +57,7 @@ pub struct Member {
 /// The gossip service of a node. It runs until [`Membership::stop`] is called or it is dropped.
 pub struct Membership {
     inbox: Inbox,
+    nodes: KnownNodes,
     status: watch::Sender<NodeStatus>,
     view: Arc<SharedView>,
     gossip: Mutex<Option<ChitchatHandle>>,
@@ -89,12 +90,17 @@ impl Membership {
             return Err(Error::UnknownNode(local_node));
         }
         let config = config(local_node, incarnation, cluster.clone(), &nodes);
-        let known = nodes.clone();
+        let nodes = KnownNodes::new(nodes.into());
         let validator = Arc::new(GossipValidator::new((local_node, incarnation)));
         let is_calm = Arc::new(AtomicBool::new(false));
-        let pacer = Pacer::new(nodes.len() - 1, Arc::clone(&is_calm));
-        let (inbox, gossip_transport) =
-            Inbox::new(cluster, nodes, Arc::clone(&validator), sender, pacer);
+        let pacer = Pacer::new(Arc::clone(&is_calm));
+        let (inbox, gossip_transport) = Inbox::new(
+            cluster,
+            Arc::clone(&nodes),
+            Arc::clone(&validator),
+            sender,
+            pacer,
+        );
         let gossip = spawn_chitchat(config, Vec::new(), &gossip_transport).await;
         let gossip = gossip.map_err(|error| Error::Protocol(error.to_string()))?;
         let ended = gossip.termination_watcher();
@@ -111,7 +117,7 @@ impl Membership {
         });
         let updater = ViewUpdater {
             local_process: (local_node, incarnation),
-            nodes: known,
+            nodes: Arc::clone(&nodes),
             gossip: gossip.chitchat(),
             status: status_rx,
             drive_chunks: 0,
@@ -125,6 +131,7 @@ impl Membership {
         updater.update_view();
         Ok(Arc::new(Self {
             inbox,
+            nodes,
             status,
             view,
             gossip: Mutex::new(Some(gossip)),
@@ -139,6 +146,11 @@ impl Membership {
     /// node or another cluster, or describes an impossible process.
     pub fn receive(&self, from: NodeId, message: Bytes) {
         self.inbox.receive(from, &message);
+    }
+
+    /// Replaces the nodes of the cluster. A new node needs no seed here: it sends the first message.
+    pub fn set_nodes(&self, nodes: BTreeSet<NodeId>) {
+        *self.nodes.write() = nodes;
     }
 
     /// Replaces this node's status. It is gossiped from the next round on.
@@ -232,8 +244,7 @@ fn peer_selection_config() -> FailureDetectorConfig {
 /// Publishes the local status and updates the view, once per round.
 struct ViewUpdater {
     local_process: (NodeId, StartId),
-    /// The configured nodes. Gossip about any other node is ignored.
-    nodes: BTreeSet<NodeId>,
+    nodes: KnownNodes,
     gossip: Arc<tokio::sync::Mutex<Chitchat>>,
     status: watch::Receiver<NodeStatus>,
     /// The highest number of drive chunks published so far.
@@ -261,11 +272,9 @@ impl ViewUpdater {
             let heartbeats = self.read_node_states(gossip.node_states().values());
             drop(gossip);
             self.detector.tick(&heartbeats);
-            let mut peers = self
-                .nodes
-                .iter()
-                .filter(|node| **node != self.local_process.0);
-            let is_calm = peers.all(|node| self.detector.is_on_time(*node));
+            let is_on_time =
+                |node: &NodeId| *node == self.local_process.0 || self.detector.is_on_time(*node);
+            let is_calm = self.nodes.read().iter().all(is_on_time);
             self.is_calm.store(is_calm, Ordering::Relaxed);
             self.update_view();
         }
@@ -307,7 +316,7 @@ impl ViewUpdater {
         for state in states {
             let id = state.chitchat_id();
             let node = transport::node_from_address(id.gossip_advertise_addr);
-            let Some(node) = node.filter(|node| self.nodes.contains(node)) else {
+            let Some(node) = node.filter(|node| self.nodes.read().contains(node)) else {
                 continue;
             };
             let process = (node, StartId::new(id.generation_id));

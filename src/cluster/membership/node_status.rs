@@ -43,12 +43,18 @@ pub struct NodeStatus {
     /// The failures of its self-check, each with cause and remedy.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub faults: Vec<String>,
-    /// The largest number of shards that an object in this node's slots lacks, by pool and set.
-    /// Extra parity offsets missing shards. Sets with none missing are omitted.
+    /// The largest number of shards that an object in this node's slots lacks, by pool.
+    /// Extra parity offsets missing shards. Pools with none missing are omitted.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub missing_shards: Vec<((u16, u16), usize)>,
+    pub missing_shards: Vec<(u16, usize)>,
     /// Its configured pools by number, each with a fingerprint of the pool's drives.
     pub pools: BTreeMap<u16, String>,
+    /// The pool and number of its drives that it needs neither for the cluster state nor to start.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub released_drives: Vec<(u16, u16)>,
+    /// Its drives that must stay in place even if they are empty, each with cause and remedy.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub pinned_drives: Vec<((u16, u16), String)>,
     /// Its drives.
     pub drives: Vec<NodeDriveStatus>,
     /// The expiry of its public TLS certificate, in Unix seconds.

@@ -21,32 +21,27 @@ const CANDIDATES: usize = 3;
 pub(crate) struct Pacer {
     /// Whether the heartbeats of all nodes are on time.
     is_calm: Arc<AtomicBool>,
-    /// The number of exchanges per round while they are.
-    fanout: usize,
-    /// How many of the last partners are passed over, so that a small cluster takes turns.
-    rotation: usize,
+    /// The last partners, which are passed over so that a small cluster takes turns.
     partners: VecDeque<NodeId>,
     /// When the current round started, and its exchanges so far.
     round: (Instant, usize),
 }
 
 impl Pacer {
-    pub(crate) fn new(peers: usize, is_calm: Arc<AtomicBool>) -> Self {
-        let fanout = peers.div_ceil(CANDIDATES).min(CANDIDATES);
+    pub(crate) fn new(is_calm: Arc<AtomicBool>) -> Self {
         Self {
             is_calm,
-            fanout,
-            rotation: peers.min(CANDIDATES).saturating_sub(fanout),
+
             partners: VecDeque::new(),
             round: (Instant::now(), 0),
         }
     }
 
-    /// Returns whether to send a message.
-    pub(crate) fn admit(&mut self, to: NodeId, message: &ChitchatMessage) -> bool {
+    /// Returns whether to send a message to one of `peers` nodes.
+    pub(crate) fn admit(&mut self, to: NodeId, message: &ChitchatMessage, peers: usize) -> bool {
         let is_calm = self.is_calm.load(Ordering::Relaxed);
         match message {
-            ChitchatMessage::Syn { .. } if is_calm => self.admit_exchange(to),
+            ChitchatMessage::Syn { .. } if is_calm => self.admit_exchange(to, peers),
             // The peer has the same status. It receives heartbeats with this node's next SYN.
             ChitchatMessage::SynAck { delta, .. } if is_calm => *delta != Default::default(),
             // An empty ACK carries nothing, not even heartbeats.
@@ -55,16 +50,18 @@ impl Pacer {
         }
     }
 
-    fn admit_exchange(&mut self, to: NodeId) -> bool {
+    fn admit_exchange(&mut self, to: NodeId, peers: usize) -> bool {
+        let fanout = peers.div_ceil(CANDIDATES).min(CANDIDATES);
+        self.partners
+            .truncate(peers.min(CANDIDATES).saturating_sub(fanout));
         if self.round.0.elapsed() >= GOSSIP_INTERVAL / 2 {
             self.round = (Instant::now(), 0);
         }
-        if self.round.1 == self.fanout || self.partners.contains(&to) {
+        if self.round.1 >= fanout || self.partners.contains(&to) {
             return false;
         }
         self.round.1 += 1;
         self.partners.push_front(to);
-        self.partners.truncate(self.rotation);
         true
     }
 }

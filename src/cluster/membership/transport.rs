@@ -12,7 +12,7 @@ use async_trait::async_trait;
 use bytes::Bytes;
 use chitchat::transport::{Socket, Transport};
 use chitchat::{ChitchatMessage, Deserializable, Serializable};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, RwLock};
 use tokio::sync::mpsc;
 use tracing::debug;
 use types::NodeId;
@@ -27,6 +27,9 @@ const INBOX_MESSAGES_MAX: usize = 256;
 /// The prefix of all synthetic addresses: `fd00::/64`.
 const ADDRESS_PREFIX: u128 = 0xfd00 << 112;
 const PORT: u16 = 1;
+
+/// The nodes of the cluster. Gossip from or about any other node is ignored.
+pub(crate) type KnownNodes = Arc<RwLock<BTreeSet<NodeId>>>;
 
 /// Best-effort delivery of gossip messages. It must drop a message instead of blocking.
 pub trait GossipOutbox: Send + Sync + 'static {
@@ -53,7 +56,7 @@ pub(crate) fn node_from_address(address: SocketAddr) -> Option<NodeId> {
 /// Validates incoming messages and queues them for chitchat.
 pub(crate) struct Inbox {
     cluster: String,
-    nodes: BTreeSet<NodeId>,
+    nodes: KnownNodes,
     validator: Arc<GossipValidator>,
     messages: mpsc::Sender<(SocketAddr, ChitchatMessage)>,
     rejected: AtomicU64,
@@ -63,14 +66,14 @@ impl Inbox {
     /// Creates an inbox, and the transport that reads from it and writes to `sender`.
     pub(crate) fn new(
         cluster: String,
-        nodes: BTreeSet<NodeId>,
+        nodes: KnownNodes,
         validator: Arc<GossipValidator>,
         sender: Arc<dyn GossipOutbox>,
         pacer: Pacer,
     ) -> (Self, GossipTransport) {
         let (messages, incoming) = mpsc::channel(INBOX_MESSAGES_MAX);
         let socket = GossipSocket {
-            nodes: nodes.clone(),
+            nodes: Arc::clone(&nodes),
             sender,
             pacer,
             incoming,
@@ -99,7 +102,7 @@ impl Inbox {
     }
 
     fn try_receive(&self, from: NodeId, message: &[u8]) -> Result<(), &'static str> {
-        if !self.nodes.contains(&from) {
+        if !self.nodes.read().contains(&from) {
             return Err("unknown sender");
         }
         if message.len() > MESSAGE_LEN_MAX {
@@ -142,7 +145,7 @@ impl Transport for GossipTransport {
 
 /// The socket through which chitchat sends and receives.
 struct GossipSocket {
-    nodes: BTreeSet<NodeId>,
+    nodes: KnownNodes,
     sender: Arc<dyn GossipOutbox>,
     pacer: Pacer,
     incoming: mpsc::Receiver<(SocketAddr, ChitchatMessage)>,
@@ -151,8 +154,10 @@ struct GossipSocket {
 #[async_trait]
 impl Socket for GossipSocket {
     async fn send(&mut self, to: SocketAddr, message: ChitchatMessage) -> anyhow::Result<()> {
-        if let Some(to) = node_from_address(to).filter(|to| self.nodes.contains(to))
-            && self.pacer.admit(to, &message)
+        if let Some(to) = node_from_address(to).filter(|to| self.nodes.read().contains(to))
+            && self
+                .pacer
+                .admit(to, &message, self.nodes.read().len().saturating_sub(1))
         {
             let mut bytes = Vec::with_capacity(message.serialized_len());
             message.serialize(&mut bytes);

@@ -41,6 +41,7 @@ fn records_request() -> RecordsRequest {
         record_key: Arc::new(RecordKey::object(BucketId::from_u64(1), &key)),
         selector: VersionSelector::All,
         frames: InlineFrames::All,
+        membership: Epoch::default(),
     }
 }
 
@@ -103,7 +104,7 @@ impl Drive for RemoteTestDrive {
     fn meta_scan(&self, prefix: Bytes) -> DriveFuture<Vec<(Bytes, Bytes)>> {
         self.memory_drive.meta_scan(prefix)
     }
-    fn log_positions(&self) -> (u64, Vec<(u8, u64)>) {
+    fn log_positions(&self) -> (u64, Vec<(u16, u64)>) {
         self.remote.log_positions()
     }
 }

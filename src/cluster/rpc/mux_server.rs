@@ -331,6 +331,7 @@ async fn read_records(server: &RpcServer, request: proto::RecordsRequest) -> OpR
         } else {
             InlineFrames::All
         },
+        membership: types::Epoch::from_u64(request.membership),
     });
     let records = records.await.map_err(|error| error_to_status(&error))?;
     target.check()?;
@@ -408,6 +409,7 @@ async fn read_queue(server: &RpcServer, request: proto::ReadQueueRequest) -> OpR
     let entries = target.drive.read_queue(QueueRead {
         changes: parse(request.changes)?,
         target: request.queue_target,
+        membership: types::Epoch::from_u64(request.membership),
     });
     let entries = entries.await.map_err(|error| error_to_status(&error))?;
     target.check()?;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use drive::Identity;
 use futures_util::future::BoxFuture;
+use parking_lot::RwLock;
 use proto::forward::{ForwardCall, ForwardResponse};
 use proto::mux_request::Op;
 use proto::mux_response::Outcome;
@@ -72,7 +73,8 @@ impl CallError {
 
 /// A client for the other nodes, which maintains the connections to them.
 pub struct Peers {
-    nodes: BTreeMap<NodeId, Arc<PeerClient>>,
+    local_node: NodeId,
+    nodes: RwLock<BTreeMap<NodeId, Arc<PeerClient>>>,
     tls: Credentials,
     interner: Arc<Interner>,
     admissions: Arc<AdmittedDrives>,
@@ -90,14 +92,30 @@ impl Peers {
         tls: Credentials,
         addresses: BTreeMap<NodeId, String>,
     ) -> Arc<Self> {
-        let others = addresses.iter().filter(|(id, _)| **id != local_node);
-        let nodes = others.map(|(id, address)| (*id, PeerClient::new(*id, address, &tls)));
-        Arc::new(Self {
-            nodes: nodes.collect(),
+        let peers = Arc::new(Self {
+            local_node,
+            nodes: RwLock::default(),
             tls,
             interner: Arc::default(),
             admissions: Arc::default(),
-        })
+        });
+        peers.set_nodes(&addresses);
+        peers
+    }
+
+    /// Connects to the nodes that are new, and drops those that are not listed.
+    pub fn set_nodes(&self, addresses: &BTreeMap<NodeId, String>) {
+        let mut nodes = self.nodes.write();
+        nodes.retain(|id, _| addresses.contains_key(id));
+        for (id, address) in addresses.iter().filter(|(id, _)| **id != self.local_node) {
+            nodes
+                .entry(*id)
+                .or_insert_with(|| PeerClient::new(*id, address, &self.tls));
+        }
+    }
+
+    fn client(&self, node: NodeId) -> Option<Arc<PeerClient>> {
+        self.nodes.read().get(&node).cloned()
     }
 
     /// Calls a method of the `Raft` service, on the control connection.
@@ -146,7 +164,7 @@ impl Peers {
         call: Box<ForwardCall>,
         time_limit: Duration,
     ) -> Result<ForwardResponse, CallError> {
-        let node = self.check_call(to, call.encoded_len())?;
+        let node = &self.check_call(to, call.encoded_len())?;
         let parts = timeout(time_limit, node.call(Op::Forward(call))).await;
         let parts = parts.map_err(|_| CallError::NoResponse(timeout_reason(node, time_limit)))?;
         match parts.map_err(|status| CallError::new(&status))?.pop() {
@@ -157,7 +175,7 @@ impl Peers {
 
     /// Sends a gossip message without waiting. It is dropped if it cannot be queued now.
     pub fn send_gossip(&self, to: NodeId, payload: Bytes) {
-        if let Some(node) = self.nodes.get(&to) {
+        if let Some(node) = self.client(to) {
             node.send_gossip(GossipMessage { payload });
         }
     }
@@ -172,7 +190,7 @@ impl Peers {
     ) -> BoxFuture<'_, Result<Bytes, CallError>> {
         // Boxed so that the gRPC client is compiled in this crate, at its optimisation level.
         Box::pin(async move {
-            let node = self.check_call(to, request.len())?;
+            let node = &self.check_call(to, request.len())?;
             let started = Instant::now();
             let connection = timeout(time_limit, channel(node).connection())
                 .await
@@ -187,8 +205,8 @@ impl Peers {
     }
 
     /// Returns the client of a node, if a request of `len` bytes can be sent to it.
-    fn check_call(&self, to: NodeId, len: usize) -> Result<&PeerClient, CallError> {
-        let reason = match self.nodes.get(&to) {
+    fn check_call(&self, to: NodeId, len: usize) -> Result<Arc<PeerClient>, CallError> {
+        let reason = match self.client(to) {
             Some(node) if len <= Self::CALL_LEN_MAX => return Ok(node),
             Some(_) => format!("a request of {len} bytes is too long"),
             None => format!("node {to} is not a known peer"),
@@ -198,18 +216,22 @@ impl Peers {
 
     /// Whether a node is connected and responded to the last status poll.
     pub fn is_reachable(&self, node: NodeId) -> bool {
-        let node = self.nodes.get(&node);
+        let node = self.client(node);
         node.is_some_and(|node| node.calls.is_up() && node.round_trip.lock().is_some())
     }
 
     /// Whether a peer is connected at its last address, because its name does not resolve.
     pub fn has_unresolved_names(&self) -> bool {
-        self.nodes.values().any(|node| node.control.is_unresolved())
+        self.nodes
+            .read()
+            .values()
+            .any(|node| node.control.is_unresolved())
     }
 
     /// Returns the duration of each node's last status poll by address, or `None` if it failed.
     pub fn round_trip_times(&self) -> BTreeMap<String, Option<Duration>> {
         self.nodes
+            .read()
             .values()
             .map(|node| (node.address.clone(), *node.round_trip.lock()))
             .collect()
@@ -217,9 +239,10 @@ impl Peers {
 
     /// Returns the totals of the connections to other nodes.
     pub fn traffic(&self) -> Traffic {
-        let nodes = self.nodes.values();
-        let channels =
-            nodes.flat_map(|peer| peer.shard_channels().chain([&peer.control, &peer.calls]));
+        let nodes = self.nodes.read();
+        let channels = nodes
+            .values()
+            .flat_map(|peer| peer.shard_channels().chain([&peer.control, &peer.calls]));
         channels.map(|channel| channel.traffic.read()).sum()
     }
 
@@ -233,7 +256,7 @@ impl Peers {
     /// The drive reports `expected` as its identity until the node first responds; pass a zero
     /// drive ID if it is unknown. Must be called within a Tokio runtime.
     pub fn drive(&self, node: NodeId, expected: Identity) -> Arc<RemoteDrive> {
-        let known = self.nodes.get(&node).cloned();
+        let known = self.client(node);
         // An unknown node gets an empty address, so its drives stay offline.
         let node = known.unwrap_or_else(|| PeerClient::new(node, "", &self.tls));
         let interner = Arc::clone(&self.interner);

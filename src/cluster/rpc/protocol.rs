@@ -8,10 +8,10 @@ use tonic::Status;
 const NEWEST_HEADER: &str = "x-sarsen-protocol";
 const OLDEST_HEADER: &str = "x-sarsen-protocol-oldest";
 /// The newest supported version.
-const NEWEST_VERSION: u32 = 9;
+const NEWEST_VERSION: u32 = 10;
 /// The oldest supported version. A node of this version must understand every request that is sent
 /// without negotiation.
-const OLDEST_VERSION: u32 = 9;
+const OLDEST_VERSION: u32 = 10;
 /// The versions of the node protocol that this release supports.
 pub const PROTOCOL_VERSIONS: RangeInclusive<u32> = OLDEST_VERSION..=NEWEST_VERSION;
 
@@ -50,9 +50,9 @@ mod tests {
             headers.insert(NEWEST_HEADER, newest.into());
             check(&headers).map_err(|error| error.message().to_owned())
         };
-        assert_eq!((check_range(8, 9), check_range(9, 10)), (Ok(()), Ok(())));
-        assert!(check_range(8, 8).is_err());
-        let error = "incompatible protocols: server supports 9 to 9, caller 10 to 11";
-        assert_eq!(check_range(10, 11), Err(error.to_owned()));
+        assert_eq!((check_range(9, 10), check_range(10, 11)), (Ok(()), Ok(())));
+        assert!(check_range(9, 9).is_err());
+        let error = "incompatible protocols: server supports 10 to 10, caller 11 to 12";
+        assert_eq!(check_range(11, 12), Err(error.to_owned()));
     }
 }

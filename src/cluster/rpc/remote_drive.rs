@@ -59,7 +59,7 @@ struct CachedState {
     identity: Identity,
     status: Status,
     log_position: u64,
-    peers: Vec<(u8, u64)>,
+    peers: Vec<(u16, u64)>,
     /// Whether the drive acknowledged a commit since the last poll started.
     committed_since_poll: bool,
 }
@@ -222,6 +222,7 @@ impl DriveClient {
             record_key: codec::encode_record_key(&request.record_key),
             selector: Some(request.selector.into()),
             omit_large_frames: request.frames == InlineFrames::Small,
+            membership: request.membership.as_u64(),
         }));
         let mut records = DriveRecords::new();
         for page in pages.await? {
@@ -252,6 +253,7 @@ impl DriveClient {
             selector: Some(scan.selector.into()),
             records_max: u64::try_from(scan.max_records).unwrap_or(u64::MAX),
             above: above.map(proto::HealWatermarks::from),
+            membership: scan.membership.as_u64(),
         });
         let pages = pages.await.map_err(|status| self.map_status(&status))?;
         let mut pages = pages.into_inner();
@@ -324,6 +326,7 @@ impl DriveClient {
             target: Some(self.target()?),
             changes: read.changes.to_proto(),
             queue_target: read.target,
+            membership: read.membership.as_u64(),
         }));
         let Some(Outcome::QueueEntries(found)) = responses.await?.pop() else {
             return Err(MALFORMED_RESPONSE);
@@ -489,7 +492,7 @@ impl Drive for RemoteDrive {
         Box::pin(async { Err(METADATA_UNSUPPORTED) })
     }
 
-    fn log_positions(&self) -> (u64, Vec<(u8, u64)>) {
+    fn log_positions(&self) -> (u64, Vec<(u16, u64)>) {
         let cached = self.inner.cached.lock();
         (cached.log_position, cached.peers.clone())
     }

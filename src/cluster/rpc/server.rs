@@ -1,7 +1,7 @@
 //! The RPC server, which exposes this node's services and drives.
 
 use std::any::{Any, TypeId};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -83,6 +83,7 @@ pub struct RpcServer {
     pub(crate) staging: watch::Sender<()>,
     reports_read_only: AtomicBool,
     hides_drives: AtomicBool,
+    removed_nodes: watch::Sender<BTreeSet<NodeId>>,
     traffic: Arc<TrafficCounters>,
 }
 
@@ -99,6 +100,7 @@ impl RpcServer {
             staging: watch::Sender::default(),
             reports_read_only: AtomicBool::new(false),
             hides_drives: AtomicBool::new(false),
+            removed_nodes: watch::Sender::default(),
             traffic: Arc::default(),
         })
     }
@@ -114,6 +116,11 @@ impl RpcServer {
     /// Exposes a local drive at a position: its pool, set and index.
     pub fn attach_drive(&self, pos: (u16, u16, u8), drive: Arc<dyn Drive>) {
         self.drives.write().insert(pos, drive);
+    }
+
+    /// Closes and rejects the connections of nodes that were removed from the deployment.
+    pub fn reject_nodes(&self, removed: BTreeSet<NodeId>) {
+        self.removed_nodes.send_replace(removed);
     }
 
     /// Returns the table against which the callers' membership epochs are checked.
@@ -185,9 +192,10 @@ impl RpcServer {
             return;
         };
         let stream = self.traffic.count(stream);
+        let mut removed = self.removed_nodes.subscribe();
         let session = NodeService { server: self, from };
         let service = service_fn(move |request| session.clone().route(request));
-        let result = http2::Builder::new(TokioExecutor::new())
+        let connection = http2::Builder::new(TokioExecutor::new())
             .timer(TokioTimer::new())
             .initial_stream_window_size(STREAM_WINDOW)
             .initial_connection_window_size(CONNECTION_WINDOW)
@@ -200,8 +208,12 @@ impl RpcServer {
             .max_local_error_reset_streams(None)
             .keep_alive_interval(SERVER_PING_INTERVAL)
             .keep_alive_timeout(TrafficClass::Shards.ping_timeout())
-            .serve_connection(TokioIo::new(stream), service)
-            .await;
+            .serve_connection(TokioIo::new(stream), service);
+        let result = tokio::select! {
+            biased;
+            _ = removed.wait_for(|removed| removed.contains(&from)) => return,
+            result = connection => result,
+        };
         if let Err(error) = result {
             tracing::debug!(%from, %error, "RPC connection failed");
         }

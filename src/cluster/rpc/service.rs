@@ -180,6 +180,7 @@ impl drive_server::Drive for NodeService {
             delimiter: request.delimiter.map(|bytes| bytes[..].into()),
             selector: codec::decode_selector(request.selector).ok_or_else(malformed_request)?,
             max_records: usize::try_from(request.records_max).map_err(|_| malformed_request())?,
+            membership: types::Epoch::from_u64(request.membership),
         };
         let page = match request.above.map(codec::decode_heal_watermarks) {
             Some(marks) => target

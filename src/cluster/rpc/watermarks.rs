@@ -19,7 +19,7 @@ pub(crate) struct PendingWatermarks(Mutex<Pending>);
 struct Pending {
     marks: BTreeMap<(Slot, Epoch), (u64, u64)>,
     floors: BTreeMap<Slot, Epoch>,
-    peers: BTreeMap<u8, u64>,
+    peers: BTreeMap<u16, u64>,
     /// Incremented by every modification.
     version: u64,
 }

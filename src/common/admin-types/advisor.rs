@@ -137,7 +137,7 @@ checks! {
     HealPending, "heal-pending", Notice,
         "Wait for the heal scan before you stop a node. `sarsen admin jobs` shows its progress.";
     ReducedParity, "reduced-parity", Notice,
-        "To give these objects the current parity, copy them again.";
+        "To give these objects the current parity, run `sarsen admin parity apply`.";
     NoParity, "no-parity", Notice,
         "Keep a backup, or use several drives with parity.";
     NoNodeTolerance, "no-node-tolerance", Warning,
@@ -159,9 +159,15 @@ checks! {
     DriveRebuilding, "drive-rebuilding", Warning,
         "Postpone maintenance. `sarsen admin jobs` shows the progress.";
     DriveFilling, "drive-filling", Warning,
-        "Delete objects or old versions, or add a pool.";
+        "Delete objects or old versions, or add drives.";
     DriveSlow, "drive-slow", Warning,
         "Check the drive's load and SMART data. Replace it if only this drive is slow.";
+    ReprotectionBlocked, "reprotection-blocked", Warning,
+        "Bring the offline drives back, replace them, or add drives with `sarsen admin layout add`.";
+    LayoutUnconfirmed, "layout-unconfirmed", Warning,
+        "Start these nodes. If they are destroyed, run `sarsen admin layout remove --force`.";
+    SpaceUnused, "space-unused", Notice,
+        "To use the space, run `sarsen admin layout plan`, then `sarsen admin layout apply`.";
     SharedDiskExceedsParity, "shared-disk-exceeds-parity", Warning,
         "Check for missing mounts. Give each drive its own disk.";
     SharedDisk, "shared-disk", Notice,

@@ -50,7 +50,7 @@ pub struct MapNode {
     pub assumed_failed: bool,
 }
 
-/// An erasure set in the map.
+/// A numbered group of drives. Its tolerances are those of the weakest slot on any of them.
 #[derive(Debug, Default, Clone, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
@@ -63,7 +63,7 @@ pub struct MapSet {
     pub data: usize,
     /// Parity shards of the `STANDARD` storage class.
     pub parity: usize,
-    /// Whether the pool holds or receives objects.
+    /// Whether any of its drives holds or receives objects.
     pub in_use: bool,
     /// The further failures that reads tolerate. `None` if they fail.
     pub read: Option<Tolerance>,
@@ -92,10 +92,13 @@ pub struct MapDrive {
     pub state: String,
     /// Whether the request assumes the failure of the drive or its node.
     pub assumed_failed: bool,
+    /// Whether the layout assigns no slot to it, so that its failure affects no object.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub unused: bool,
     /// Its part of the size of its file system, or 0 if unknown.
     pub total_bytes: u64,
     /// Its part of the free space.
     pub free_bytes: u64,
-    /// Whether it has a record of the requested key. `None` if it is offline or in another set.
+    /// Whether it has a record of the requested key. `None` if it is offline or lacks the slot.
     pub holds_object: Option<bool>,
 }

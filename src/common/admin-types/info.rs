@@ -272,7 +272,7 @@ pub struct FaultTolerance {
     pub cluster_state: Option<Tolerance>,
 }
 
-/// How many drives, or else how many nodes, may fail in the worst combination.
+/// How many drives, or else how many nodes, racks or zones, may fail in the worst combination.
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
@@ -281,9 +281,40 @@ pub struct Tolerance {
     pub drives: usize,
     /// Node failures, with no other drive failure.
     pub nodes: usize,
+    /// Rack failures. Absent if no node has a rack label.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub racks: Option<usize>,
+    /// Zone failures. Absent if no node has a zone label.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub zones: Option<usize>,
 }
 
 impl Tolerance {
+    /// Returns the failures that both tolerate.
+    #[must_use]
+    pub fn intersect(self, other: Self) -> Self {
+        Self {
+            drives: self.drives.min(other.drives),
+            nodes: self.nodes.min(other.nodes),
+            racks: self.racks.min(other.racks),
+            zones: self.zones.min(other.zones),
+        }
+    }
+
+    /// Returns the text that follows the number of drives, such as " or 2 nodes or 1 rack".
+    pub fn describe_domains(self) -> String {
+        let levels = [
+            (Some(self.nodes), "node"),
+            (self.racks, "rack"),
+            (self.zones, "zone"),
+        ];
+        let describe = |(count, noun): (Option<usize>, &str)| match count? {
+            1 => Some(format!(" or 1 {noun}")),
+            count => Some(format!(" or {count} {noun}s")),
+        };
+        levels.into_iter().filter_map(describe).collect()
+    }
+
     /// Returns the clause that follows this tolerance if one disk holds several drives of a set.
     pub fn shared_disk_caveat(self, drives_per_disk: usize) -> String {
         if drives_per_disk < 2 || self.drives == 0 {
@@ -298,9 +329,13 @@ impl Tolerance {
 
 impl fmt::Display for Tolerance {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { drives, nodes } = *self;
-        let [drives_s, nodes_s] = [drives, nodes].map(|count| if count == 1 { "" } else { "s" });
-        write!(f, "{drives} drive{drives_s} or {nodes} node{nodes_s}")
+        let plural = if self.drives == 1 { "" } else { "s" };
+        write!(
+            f,
+            "{} drive{plural}{}",
+            self.drives,
+            self.describe_domains()
+        )
     }
 }
 

@@ -36,11 +36,13 @@ pub enum JobKind {
     Rebalance,
     /// Users' restores, and their deletions, copies and moves of many objects.
     Bulk,
+    /// Changes the parity of stored versions.
+    Parity,
 }
 
 impl JobKind {
     /// All kinds, in the order of their declaration.
-    pub const ALL: [Self; 10] = [
+    pub const ALL: [Self; 11] = [
         Self::Heal,
         Self::HealQueue,
         Self::ManualHeal,
@@ -51,6 +53,7 @@ impl JobKind {
         Self::ReplicationScan,
         Self::Rebalance,
         Self::Bulk,
+        Self::Parity,
     ];
 
     /// Returns the name in documents, commands, logs and metrics.
@@ -66,6 +69,7 @@ impl JobKind {
             Self::ReplicationScan => "replication-scan",
             Self::Rebalance => "rebalance",
             Self::Bulk => "bulk",
+            Self::Parity => "parity",
         }
     }
 }

@@ -42,12 +42,14 @@ pub mod iam_archive;
 pub mod info;
 pub mod jobs;
 pub mod kms;
+pub mod layout;
 pub mod lifecycle;
 pub mod links;
 pub mod node_ca;
 #[cfg(feature = "openapi")]
 #[cfg(test)]
 mod openapi;
+pub mod parity;
 pub mod pools;
 pub mod replication;
 pub mod service;

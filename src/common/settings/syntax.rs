@@ -215,6 +215,17 @@ pub(crate) const fn scrub_interval() -> Syntax<Duration> {
     .expecting("on, off, or months such as 1m")
 }
 
+/// A time to wait before an action. `off`, which disables the action, yields `None`.
+pub(crate) const fn delay() -> Syntax<Option<Duration>> {
+    Syntax::new("duration", |text| match text {
+        "off" => Some(None),
+        _ => parse_duration(text)
+            .filter(|delay| !delay.is_zero())
+            .map(Some),
+    })
+    .expecting("off, or a duration such as 30m")
+}
+
 pub(crate) const fn retention() -> Syntax<Option<RetentionPeriod>> {
     Syntax::new("string", |text| match text {
         "off" => Some(None),

@@ -24,7 +24,7 @@ use crate::choices::{
 use crate::declare::{Group, Key, Scope, Setting, lowercase, row, table};
 use crate::names::Support;
 use crate::syntax::{
-    Syntax, base_url, choice, duration, http_url, https_url, interval, list, number, path,
+    Syntax, base_url, choice, delay, duration, http_url, https_url, interval, list, number, path,
     region_name, retention, scrub_interval, secret, session_duration, size, switch, text, text_as,
     url, url_path,
 };
@@ -101,6 +101,18 @@ table! {
         /// Interval between scrubs: on, off, or months such as 2m; weekly by default. A scrub
         /// verifies every shard. `on` is continuous, and `1m` to `120m` are **months**.
         BITROTSCAN: Duration = scrub_interval(), unset("one week"), labelled("Scrub interval");
+    }
+
+    pub mod reprotect = Runtime("reprotect", "rebuilding the data of offline drives on others") {
+        /// Time after which the data of an offline drive is rebuilt on other drives, or off.
+        DRIVE_DELAY: Option<Duration> = delay(), default("30m");
+        /// Time after which the data of an offline node is rebuilt on other nodes, or off.
+        NODE_DELAY: Option<Duration> = delay(), default("6h");
+    }
+
+    pub mod parity = Runtime("parity", "reclaiming the extra parity of degraded writes") {
+        /// Time for which all drives must be healthy before extra parity is reclaimed, or off.
+        RECLAIM_DELAY: Option<Duration> = delay(), default("10m");
     }
 
     pub mod scanner = Runtime("scanner", "scrub speed") {

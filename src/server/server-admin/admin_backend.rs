@@ -13,9 +13,11 @@ mod health_info;
 mod history;
 mod info;
 mod jobs;
+mod layouts;
 mod lifecycle_preview;
 mod metrics;
 mod node_ca;
+mod parity;
 mod pools;
 mod providers;
 mod public_buckets;
@@ -38,7 +40,6 @@ use serde::de::DeserializeOwned;
 use server_config::Config;
 use server_host::interfaces;
 use server_host::metrics::HostMetrics;
-use server_node::cluster::ClusterHandle;
 use server_node::local_node::LocalNode;
 use server_node::streaming::stream_events;
 use server_telemetry::delivery::Outboxes;
@@ -68,17 +69,8 @@ pub struct ClusterAdmin {
 }
 
 impl ClusterAdmin {
-    /// Creates the backend. `cluster_handle` is `None` in a single-node deployment.
-    pub fn new(
-        config: &Config,
-        node: &Arc<LocalNode>,
-        updater: &Arc<Updater>,
-        cluster_handle: Option<&ClusterHandle>,
-    ) -> Self {
-        // Use the permanent node and pool numbers, which may differ from the argument order.
-        let config = cluster_handle.map_or(config, |cluster_handle| {
-            &cluster_handle.publisher.node_config.config
-        });
+    /// Creates the backend.
+    pub fn new(config: &Config, node: &Arc<LocalNode>, updater: &Arc<Updater>) -> Self {
         Self {
             node: Arc::clone(node),
             updater: Arc::clone(updater),
@@ -91,12 +83,7 @@ impl ClusterAdmin {
 
     /// Returns every `host:port` that is known to reach a node of this deployment.
     fn known_endpoints(&self) -> Vec<String> {
-        let mut endpoints: Vec<String> = self
-            .config
-            .nodes
-            .values()
-            .map(ToString::to_string)
-            .collect();
+        let mut endpoints: Vec<String> = self.node.topology.addresses().into_values().collect();
         for address in &self.node.listening {
             let all = address.ip().is_unspecified().then(interfaces);
             let ips = all.into_iter().flatten().chain([address.ip()]);
@@ -261,6 +248,10 @@ async fn dispatch(
         NodeOp::Update(op) => service::update(op, admin, ctx).await,
         NodeOp::ForceUnlock(paths) => service::force_unlock(&paths, admin, ctx).await,
         NodeOp::TopLocks(count_max) => service::top_locks(count_max, admin, ctx).await,
+        NodeOp::Layout(op) => layouts::handle(op, admin, ctx).await,
+        NodeOp::ParityStatus => parity::status(&admin.node, ctx),
+        NodeOp::ApplyParity { dry_run: true, .. } => parity::preview(&admin.node, ctx).await,
+        NodeOp::ApplyParity { force, .. } => parity::apply(force, &admin.node, ctx).await,
         NodeOp::ListPools => pools::list(admin, ctx),
         NodeOp::PoolStatus(pool) => pools::status(&pool, admin, ctx),
         NodeOp::Decommission(pool, drain) => pools::decommission(&pool, drain, admin, ctx).await,

@@ -41,6 +41,8 @@ const FAILURE_WARNING_PERCENT: u64 = 5;
 const FAILURE_WARNING_COUNT: u64 = 3;
 /// The use of a quota from which it is reported. Writes fail before it is used up exactly.
 const QUOTA_NOTICE_PERCENT: u64 = 90;
+/// The capacity that a new layout plan must add to be suggested.
+const GAIN_NOTICE_PERCENT: u64 = 10;
 const SECS_PER_DAY: u64 = 86_400;
 
 /// Returns the findings that follow from `facts`.
@@ -53,6 +55,7 @@ pub(crate) fn evaluate(facts: &Facts) -> Report {
         check_node_faults,
         check_redundancy,
         check_drives,
+        check_layouts,
         check_shared_disks,
         check_notifications,
         check_replication,
@@ -240,10 +243,10 @@ fn check_redundancy(facts: &Facts, findings: &mut Findings) {
         |heal| heal.unhealed,
     );
 
-    // Pools and sets are counted from 1, as in the fault-tolerance map.
+    // Pools are counted from 1, as in the fault-tolerance map.
     let number = |index: &u16| (u32::from(*index) + 1).to_string();
-    for ((pool, set), missing) in &facts.missing_shards {
-        let subject = format!("pool {}, set {}", number(pool), number(set));
+    for (pool, missing) in &facts.missing_shards {
+        let subject = format!("pool {}", number(pool));
         let message =
             format!("{subject}: some objects lack {missing} of their shards on online drives");
         findings.add(Check::ObjectsDegraded, &subject, message);
@@ -301,15 +304,43 @@ fn check_drives(facts: &Facts, findings: &mut Findings) {
     }
 }
 
+fn check_layouts(facts: &Facts, findings: &mut Findings) {
+    for address in &facts.unreported_nodes {
+        let condition = "the layout has not been compared since the cluster state was restored";
+        findings.add_to_group(Check::LayoutUnconfirmed, "node", address, condition);
+    }
+    for name in &facts.spare_drives {
+        findings.add_to_group(
+            Check::SpaceUnused,
+            "drive",
+            name,
+            "spare space is not in use",
+        );
+    }
+    for (pool, report) in facts.nodes.values().flat_map(|node| &node.layouts) {
+        // Other findings count pools from 1, so this names the flag that takes the number.
+        let subject = format!("layout (--pool {pool})");
+        if let Some(blocker) = &report.repair_blocker {
+            let message = format!(
+                "{subject}: re-protection is blocked: {}",
+                strip_remedy(blocker)
+            );
+            findings.add(Check::ReprotectionBlocked, &subject, message);
+        }
+        if let percent @ GAIN_NOTICE_PERCENT.. = report.gain_percent {
+            let message = format!("{subject}: moving data would add {percent}% of usable capacity");
+            findings.add(Check::SpaceUnused, &subject, message);
+        }
+    }
+}
+
 fn check_shared_disks(facts: &Facts, findings: &mut Findings) {
     let data_disks = facts.shared_disks.iter().map(|disk| (disk, false));
     let metadata_disks = facts.shared_metadata_disks.iter().map(|disk| (disk, true));
     for (disk, is_metadata) in data_disks.chain(metadata_disks) {
-        let exceeds_parity = disk.drives_by_set().any(|drives| {
-            let parity = drives
-                .first()
-                .and_then(|(pool, ..)| facts.parities.get(pool));
-            parity.is_some_and(|parity| drives.len() > *parity)
+        let exceeds_parity = disk.shards.iter().any(|(pool, shards)| {
+            let parity = facts.parities.get(pool);
+            parity.is_some_and(|parity| shards > parity)
         });
         let (check, kind) = if is_metadata {
             (Check::SharedMetadataDisk, "metadata disk")

@@ -10,6 +10,7 @@
 pub mod admin_backend;
 mod advisor;
 pub mod backup;
+mod layout_admin;
 mod node_admin;
 pub mod operator;
 pub mod operator_client;

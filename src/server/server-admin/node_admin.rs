@@ -69,8 +69,8 @@ async fn execute(
         }
         Request::CheckShardFiles(request) => {
             let pool = decode(request.pool)?;
-            let set = decode(request.set)?;
-            node.store.healer().request_full_file_check(pool, set);
+
+            node.store.healer().request_full_file_check(pool);
             Response::CheckShardFiles(Empty {})
         }
         Request::PollEvents(pb::PollEventsRequest { feed_id, filter }) => {

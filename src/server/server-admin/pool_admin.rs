@@ -5,8 +5,9 @@ use std::time::Duration;
 use cluster_state::{Pools, State};
 use drive::Drive;
 use server_node::bucket_usage::UsageSnapshot;
+use server_node::cluster::is_pool_empty;
 use server_node::drives::drive_handle::is_online;
-use server_node::drives::status::reported_health;
+use server_node::drives::pool_view::PoolView;
 use server_node::local_node::{LocalNode, all_drives};
 use server_node::rebalance::strengths;
 use server_telemetry::router::MonitoredNode;
@@ -49,7 +50,7 @@ pub(crate) async fn plan_abandon(node: &LocalNode, pool: u16) -> Result<AbandonP
              check the network, or retry in a minute if the pool has just failed"
         ));
     }
-    let mut candidates = strengths(&node.topology, &node.store);
+    let mut candidates = strengths(&node.pool_views());
     candidates.retain(|other, _| {
         state.has_pool(*other)
             && !state.pools.drained.contains(other)
@@ -76,11 +77,16 @@ pub(crate) async fn plan_abandon(node: &LocalNode, pool: u16) -> Result<AbandonP
     })
 }
 
-/// Whether gossip, which other nodes relay, shows a read quorum in every set of a pool.
+/// Whether gossip, which other nodes relay, shows a read quorum in every row of a pool.
 fn is_reported_readable(node: &LocalNode, pool: u16) -> bool {
     let drives = all_drives(&node.topology, node.admin_client.as_ref());
-    let mut sets = node.topology.sets.iter().filter(|set| set.id.0 == pool);
-    sets.all(|set| reported_health(set.id, node.classes(set).standard, &drives).is_readable())
+    let views = node
+        .pool_views()
+        .into_iter()
+        .filter(|view| view.number == pool);
+    views
+        .flat_map(|view| view.reported_health(&drives))
+        .all(|row| row.is_readable())
 }
 
 /// States what abandoning a pool loses. Only the pool's drives know the names of its objects.
@@ -127,18 +133,20 @@ fn describe_loss(node: &LocalNode, pool: u16, snapshot: &UsageSnapshot) -> Strin
 /// Returns the status line of a pool.
 pub(crate) fn summarize(node: &LocalNode, pool: u16) -> String {
     let state = node.cluster_state.view();
-    let sets = || node.topology.sets.iter().filter(|set| set.id.0 == pool);
-    let drives: usize = sets().map(|set| set.drives.len()).sum();
-    let pattern = sets().next().map_or("", |set| &set.pattern);
+    let mut views = node.pool_views();
+    views.retain(|view| view.number == pool);
+    let drives = views.iter().flat_map(PoolView::drives).count();
+    let set = node.topology.sets().iter().find(|set| set.id.0 == pool);
+    let pattern = set.map_or("", |set| &set.pattern);
     let slots = state.pools.slots_in(pool);
-    let phase = describe_phase(&state, pool);
+    let phase = describe_phase(node, &state, pool);
     let mut parts = vec![format!(
         "pool {pool} ({drives} drives, {pattern}): {slots} of 1024 slots, {phase}"
     )];
     let is_moving = state.pools.slots_leaving(pool) > 0;
     parts.extend(describe_transfer(node, &state.pools, pool).filter(|_| is_moving));
-    let mut handles = node.topology.handles();
-    let offline = handles.find(|handle| handle.identity().pool == pool && !is_online(handle));
+    let mut handles = views.iter().flat_map(PoolView::data_drives);
+    let offline = handles.find(|handle| !is_online(handle));
     if node.health().unavailable_pools().contains(&pool) {
         let remedy = "bring its drives back, or run `sarsen admin decommission abandon`";
         parts.push(format!("UNAVAILABLE: {remedy}"));
@@ -152,7 +160,7 @@ pub(crate) fn summarize(node: &LocalNode, pool: u16) -> String {
     parts.join("; ")
 }
 
-fn describe_phase(state: &State, pool: u16) -> String {
+fn describe_phase(node: &LocalNode, state: &State, pool: u16) -> String {
     let pools = &state.pools;
     let slots = pools.slots_in(pool);
     let leaving = pools.slots_leaving(pool);
@@ -161,8 +169,10 @@ fn describe_phase(state: &State, pool: u16) -> String {
     } else if state.is_abandoned(pool) {
         "abandoned".to_owned()
     } else if pools.drained.contains(&pool) {
-        if pools.is_decommissioned(pool) {
+        if is_pool_empty(node, pool) {
             "empty".to_owned()
+        } else if pools.is_decommissioned(pool) {
+            "being emptied, the cluster state is leaving it".to_owned()
         } else {
             format!("being emptied, {} slots are left", slots + leaving)
         }

@@ -2,7 +2,7 @@
 
 use std::path::{Component, Path, PathBuf};
 
-use placement::{Parity, StorageClasses, drives_per_node, parse_pools};
+use placement::{Parity, StorageClasses, drives_per_node, expand_drives, parse_pools};
 use settings::Key;
 use settings::table::{general, pools, storage_class};
 use types::NodeId;
@@ -23,6 +23,11 @@ pub struct Pool {
     pub sets: Vec<Vec<Endpoint>>,
     /// The parity of each storage class on sets of this size.
     pub classes: StorageClasses,
+    /// The most drives that one node had in a set when the pool was created. It determines the
+    /// default parity.
+    pub node_drives_max: usize,
+    /// Why the arguments cannot define a pool. They may still name drives of an existing one.
+    pub problem: Option<String>,
 }
 
 /// The pools and the nodes that hold their drives.
@@ -46,24 +51,28 @@ pub(crate) fn read(
     let arguments = effective_arguments(vars, arguments, warnings);
     check_not_mixed(&arguments)?;
     let set_drives = vars.optional(&pools::ERASURE_SET_DRIVE_COUNT)?;
-    let pools = parse_pools(&arguments, set_drives)?;
+    let pools = parse_arguments(&arguments, set_drives)?;
     let (standard, reduced) = parities(vars)?;
     let mut nodes = Nodes::default();
     let mut endpoint = |drive: &String| parse_endpoint(drive, &mut nodes, port);
-    let pools = (0..).zip(pools).map(|(number, pool)| {
+    let pools = (0..).zip(pools).map(|(number, (pool, mut problem))| {
         let set = |set: &Vec<String>| set.iter().map(&mut endpoint).collect();
         let sets = pool.sets.iter().map(set).collect::<Result<Vec<_>, _>>()?;
-        let classes = StorageClasses::for_node_layout(
-            pool.set_drives(),
-            node_drives_max(&sets),
-            standard,
-            reduced,
-        )?;
+        let node_drives_max = node_drives_max(&sets);
+        let classes = |standard, reduced| {
+            StorageClasses::for_node_layout(pool.set_drives(), node_drives_max, standard, reduced)
+        };
+        let classes = classes(standard, reduced).or_else(|error| {
+            problem.get_or_insert(error.to_string());
+            classes(None, None)
+        })?;
         Ok(Pool {
             number,
             args: pool.arguments,
             sets,
             classes,
+            node_drives_max,
+            problem,
         })
     });
     let pools: Vec<Pool> = pools.collect::<Result<_, Error>>()?;
@@ -75,13 +84,61 @@ pub(crate) fn read(
     Ok(Drives { pools, nodes })
 }
 
+/// Parses the arguments into pools, each with its [`Pool::problem`].
+fn parse_arguments(
+    arguments: &[String],
+    set_drives: Option<usize>,
+) -> Result<Vec<(placement::Pool, Option<String>)>, placement::Error> {
+    use placement::Error::{MixedArguments, SetSize};
+    match parse_pools(arguments, set_drives) {
+        Ok(pools) => return Ok(pools.into_iter().map(|pool| (pool, None)).collect()),
+        Err(MixedArguments | SetSize { .. }) => {}
+        Err(error) => return Err(error),
+    }
+    let is_plain = |argument: &String| !argument.contains('{');
+    let mut parsed = Vec::new();
+    for group in arguments.chunk_by(|one, next| is_plain(one) && is_plain(next)) {
+        let pools = if parsed.is_empty() || !group.iter().any(is_plain) {
+            parse_pools(group, set_drives)
+        } else {
+            Err(MixedArguments)
+        };
+        let problem = pools.as_ref().err().map(ToString::to_string);
+        let pools = pools.or_else(|_| parse_pools(group, None))?;
+        parsed.extend(pools.into_iter().map(|pool| (pool, problem.clone())));
+    }
+    Ok(parsed)
+}
+
+/// Parses drives that an operator adds to a running deployment: URLs or absolute paths, with
+/// ellipses. `port` is the default for URLs.
+///
+/// # Errors
+///
+/// Fails if an argument is malformed.
+pub fn parse_endpoints(
+    arguments: &[String],
+    port: u16,
+) -> Result<Vec<(Option<NodeAddress>, PathBuf)>, Error> {
+    let parse = |drive: &String| {
+        if !is_url(drive) && !drive.starts_with('/') {
+            return Err(Error::setting(drive, "not a URL or an absolute path"));
+        }
+        let mut nodes = Nodes::default();
+        let path = parse_endpoint(drive, &mut nodes, port)?.path;
+        Ok((nodes.into_addresses().pop(), path))
+    };
+    expand_drives(arguments)?.iter().map(parse).collect()
+}
+
 /// Returns the distinct paths of the drives that the environment names, on whichever node.
 pub(crate) fn configured_paths(vars: &Variables, port: u16) -> Vec<PathBuf> {
     let arguments = effective_arguments(vars, &[], &mut Vec::new());
-    let pools = parse_pools(&arguments, None).unwrap_or_default();
+    let drives = expand_drives(&arguments).unwrap_or_default();
     let mut nodes = Nodes::default();
-    let drives = pools.iter().flat_map(|pool| pool.sets.iter().flatten());
-    let endpoints = drives.filter_map(|drive| parse_endpoint(drive, &mut nodes, port).ok());
+    let endpoints = drives
+        .iter()
+        .filter_map(|drive| parse_endpoint(drive, &mut nodes, port).ok());
     let mut paths: Vec<PathBuf> = endpoints.map(|endpoint| endpoint.path).collect();
     paths.sort();
     paths.dedup();
@@ -89,7 +146,7 @@ pub(crate) fn configured_paths(vars: &Variables, port: u16) -> Vec<PathBuf> {
 }
 
 /// Returns the most drives that one node has in any of these sets.
-pub(crate) fn node_drives_max(sets: &[Vec<Endpoint>]) -> usize {
+fn node_drives_max(sets: &[Vec<Endpoint>]) -> usize {
     let counts = |set: &Vec<Endpoint>| drives_per_node(set.iter().map(|drive| drive.node));
     sets.iter().flat_map(counts).max().unwrap_or(0)
 }
@@ -287,6 +344,7 @@ fn single_node_dependency_warning(pools: &[Pool], nodes: &[NodeAddress]) -> Opti
         let set = pool
             .sets
             .iter()
+            .filter(|set| set.len() == geometry.drives())
             .find(|set| set.len() - count_on_node(set) < needed);
         set.filter(|_| nodes.len() > 1).map(|set| {
             format!(
@@ -325,7 +383,9 @@ mod tests {
         let arguments: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
         let mut warnings = Vec::new();
         let drives = read(&vars, &arguments, 9000, tls, &mut warnings);
-        Ok((drives.map_err(|error| error.to_string())?, warnings))
+        let drives = drives.map_err(|error| error.to_string())?;
+        let problem = drives.pools.iter().find_map(|pool| pool.problem.clone());
+        problem.map_or(Ok((drives, warnings)), Err)
     }
 
     /// The pools as `node:path`, set by set.
@@ -515,8 +575,8 @@ mod tests {
                 "MINIO_ERASURE_SET_DRIVE_COUNT: \"x\" is not a number of drives",
             ),
             (
-                ("MINIO_ERASURE_SET_DRIVE_COUNT", "3"),
-                "4 drives of \"/d{1...4}\" cannot form sets of 3 drives",
+                ("MINIO_ERASURE_SET_DRIVE_COUNT", "5"),
+                "4 drives of \"/d{1...4}\" cannot form sets of 5 drives",
             ),
         ];
         for (variable, message) in table {

@@ -42,7 +42,7 @@ pub use acme::AcmeConfig;
 pub use certs_command::{CertsAction, CertsCommand, SigningArgs};
 pub use command::{Command, LossConsent, RecoveryMode, RemoteNode, read};
 pub use credential::Credential;
-pub use drives::Pool;
+pub use drives::{Pool, parse_endpoints};
 pub use environment::{Environment, ProcessEnvironment};
 pub use error::Error;
 use flags::Flags;

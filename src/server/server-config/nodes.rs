@@ -40,6 +40,14 @@ pub struct NodeAddress {
     pub port: u16,
 }
 
+impl NodeAddress {
+    /// Parses the displayed form.
+    pub fn parse(scheme: Scheme, text: &str) -> Option<Self> {
+        let Address { host, port } = Address::parse(text)?;
+        Some(Self { scheme, host, port })
+    }
+}
+
 impl fmt::Display for NodeAddress {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.host.parse::<Ipv6Addr>() {

@@ -7,7 +7,9 @@ use std::time::Duration;
 use maintenance::MaintenanceConfig;
 use placement::StorageClasses;
 use settings::Settings;
-use settings::table::{api, heal, limits, region, s3, scanner, site, storage_class};
+use settings::table::{
+    api, heal, limits, parity, region, reprotect, s3, scanner, site, storage_class,
+};
 
 use crate::error::Error;
 use crate::variables::{Variable, Variables};
@@ -38,6 +40,25 @@ impl StartupEnv {
 }
 
 impl Config {
+    /// Returns the storage classes that the environment selects for a pool of this shape.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a parity is too high for `width`.
+    pub fn classes_for(
+        &self,
+        width: usize,
+        node_drives_max: usize,
+    ) -> Result<StorageClasses, Error> {
+        let (standard, reduced) = drives::parities(&self.startup_env.vars)?;
+        Ok(StorageClasses::for_node_layout(
+            width,
+            node_drives_max,
+            standard,
+            reduced,
+        )?)
+    }
+
     /// Returns this configuration with the runtime settings applied.
     ///
     /// # Errors
@@ -59,10 +80,9 @@ impl Config {
         let mut pools = self.pools.clone();
         let (standard, reduced) = drives::parities(&vars)?;
         for pool in &mut pools {
-            let node_drives = drives::node_drives_max(&pool.sets);
             pool.classes = StorageClasses::for_node_layout(
                 pool.classes.standard.drives(),
-                node_drives,
+                pool.node_drives_max,
                 standard,
                 reduced,
             )?;
@@ -164,6 +184,11 @@ pub(crate) fn maintenance_config(vars: &Variables) -> Result<MaintenanceConfig, 
         scrub_duty_percent: vars.get(&scanner::SPEED)?,
         upload_max_age: vars.get(&api::STALE_UPLOADS_EXPIRY)?,
         expiry_interval: vars.get(&api::STALE_UPLOADS_CLEANUP_INTERVAL)?,
+        reclaim_delay: vars.get(&parity::RECLAIM_DELAY)?,
+        repair: layout::RepairPolicy {
+            drive_delay: vars.get(&reprotect::DRIVE_DELAY)?,
+            node_delay: vars.get(&reprotect::NODE_DELAY)?,
+        },
         ..defaults
     })
 }

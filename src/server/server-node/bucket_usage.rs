@@ -3,6 +3,8 @@
 
 mod collector;
 mod drives;
+mod groups;
+mod slot_bytes;
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
@@ -18,6 +20,7 @@ use proto::admin::{BucketTotals, BucketUsageRequest, BucketUsageResponse};
 use s3_api::ScannedUsage;
 use serde::{Deserialize, Serialize};
 use server_telemetry::metrics::{BucketMetrics, Usage};
+pub use slot_bytes::{UnknownSlotUsage, bytes_per_position};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use types::{BucketId, BucketUsage, NodeId, QuotaCharge, Timestamp};

@@ -23,12 +23,16 @@ mod handle;
 pub mod initial_buckets;
 mod initial_drives;
 mod join_log;
-mod layout;
+
 mod lease_allocator;
+mod local_drives;
 mod messages;
 pub mod node_ca;
 mod peer_acceptor;
 pub mod recovery;
+pub(crate) mod registry;
+mod registry_admin;
+mod registry_sync;
 mod relay;
 mod resolved_config;
 pub mod root_key;
@@ -40,6 +44,9 @@ pub use context::StartupContext;
 pub use expansion::drives_known_to_all;
 pub use handle::{ClusterHandle, ServingStatus};
 pub use peer_acceptor::{PeerAcceptor, audit_joins};
+pub use registry_admin::{
+    RegistryError, add_endpoints, is_pool_empty, is_safe_to_unplug, pinned_drives, remove_drives,
+};
 pub use resolved_config::ResolvedConfig;
 pub(crate) use services::RaftRpcClient;
 pub use single_node::start_single_node;

@@ -18,9 +18,12 @@ pub mod discovery;
 pub mod drive_handle;
 #[cfg(test)]
 pub(crate) mod fixture;
+pub(crate) mod initial_layout;
 pub(crate) mod offline_drive;
 pub(crate) mod pool_capacity;
+pub mod pool_view;
 pub mod reattach;
+pub mod rows;
 pub mod sharing;
 pub mod state_init;
 pub mod status;

@@ -7,7 +7,7 @@ use maintenance::Extent;
 use types::{BucketId, BucketUsage};
 
 use crate::local_node::{LocalNode, all_drives};
-use crate::rebuild::{estimate_key_count, estimate_leased_keys, estimate_set_keys};
+use crate::rebuild::{estimate_leased_keys, estimate_pool_keys, estimate_rebuild_keys};
 
 impl LocalNode {
     /// Returns the status of this node's jobs.
@@ -23,17 +23,23 @@ impl LocalNode {
             Extent::Unknown => None,
             Extent::Items(items) => Some(*items),
             Extent::LeasedKeys => Some(estimate_leased_keys(&self.store, drives())),
-            Extent::SetKeys(set) => Some(estimate_set_keys(&drives(), *set)),
-            Extent::PoolKeys(pools) => Some(estimate_key_count(
-                drives()
-                    .into_iter()
-                    .filter(|drive| pools.contains(&drive.pool)),
-            )),
+            Extent::SetKeys(id) => {
+                let pool = u16::try_from(id >> 16).ok()?;
+                let partitions = self.cluster_state.view().layouts.get(&pool)?.partitions;
+                estimate_pool_keys(&self.store, &drives(), |id| id == pool)
+                    .checked_div(partitions.into())
+            }
+            Extent::RebuildKeys(pool) => Some(estimate_rebuild_keys(&self.store, &drives(), *pool)),
+            Extent::PoolKeys(pools) => Some(estimate_pool_keys(&self.store, &drives(), |id| {
+                pools.contains(&id)
+            })),
             Extent::Objects(bucket) => Some(count(*bucket, |usage| usage.objects)),
             Extent::Versions(bucket) => Some(versions(*bucket)),
             Extent::SetVersions { buckets, removed } => {
                 let total: u64 = buckets.iter().map(|id| versions(Some(*id))).sum();
-                Some(total.checked_div(self.topology.sets.len() as u64)? + removed)
+                let layouts = &self.cluster_state.view().layouts;
+                let partitions = layouts.values().map(|layout| u64::from(layout.partitions));
+                Some(total.checked_div(partitions.sum())? + removed)
             }
         })
     }

@@ -1,6 +1,7 @@
 //! The running node, as seen by health probes, metrics and admin requests.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::iter::repeat;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,22 +27,23 @@ use server_host::shutdown::ServiceControl;
 use server_host::{device_counters, host_metrics};
 use server_http::listen::{Caller, to_client_connection};
 use server_http::tls::Certificates;
-use server_telemetry::health::{HealthView, Phase, RaftMargin, SetHealth, WriteBlocker};
+use server_telemetry::health::{HealthView, Phase, RaftMargin, WriteBlocker};
 use server_telemetry::metrics::{
-    DriveSnapshot, EventSnapshot, HealSnapshot, MetricsSnapshot, PeerSnapshot, SampleBuffer,
-    ScanProgress, StateUsage,
+    DriveSnapshot, EventSnapshot, HealSnapshot, LayoutSnapshot, MetricsSnapshot, PeerSnapshot,
+    SampleBuffer, ScanProgress, StateUsage,
 };
 use server_telemetry::router::MonitoredNode;
 use store::Store;
 use tokio::sync::watch;
 use tokio::time::{sleep, timeout};
-use types::{Geometry, NodeId};
+use types::NodeId;
 
 use crate::bucket_usage::UsageSnapshot;
 use crate::cluster::ServingStatus;
 use crate::cluster::node_ca::CaManager;
-use crate::drives::discovery::{SetLayout, Topology};
+use crate::drives::discovery::Topology;
 use crate::drives::drive_handle::{DriveHandle, is_online};
+use crate::drives::pool_view::PoolView;
 use crate::drives::sharing::{SpaceShare, space_shares};
 use crate::drives::status::drive_report;
 use crate::fault_tolerance::has_raft_drives;
@@ -63,6 +65,16 @@ pub struct SetupStatus {
     pub delays_readiness: bool,
     /// Why the last attempt failed.
     pub error: Option<String>,
+}
+
+/// What the Raft leader has found by planning changes to a layout.
+#[derive(Debug, Clone, Default, serde::Serialize, serde::Deserialize)]
+#[serde(default)]
+pub struct LayoutReport {
+    /// Why the last attempt at re-protection failed.
+    pub repair_blocker: Option<String>,
+    /// The usable capacity that `admin layout apply` would add.
+    pub gain_percent: u64,
 }
 
 /// Shared handles to the components of the running node.
@@ -111,6 +123,8 @@ pub struct LocalNode {
     pub samples: SampleBuffer,
     /// Whether each check had a finding in the advisor's last periodic run.
     pub advisor_results: Mutex<Vec<(Check, bool)>>,
+    /// The reports by pool. Empty unless this node is the Raft leader.
+    pub layout_reports: Mutex<BTreeMap<u16, LayoutReport>>,
     /// The heal jobs started through this node.
     pub heal_jobs: HealJobs,
     /// The sources of logs, traces and audit records.
@@ -161,7 +175,7 @@ impl LocalNode {
     pub(crate) fn is_healed(&self, peers: &[Member]) -> bool {
         self.is_locally_healed()
             && !peers.iter().any(|peer| peer.status.heal.degraded)
-            && self.health().sets.iter().all(|set| set.healing == 0)
+            && self.health().healing_drives == 0
     }
 
     /// Returns local heal counters and the cluster-wide backlog. A scraper may query any node, and
@@ -181,10 +195,26 @@ impl LocalNode {
             undecidable: sum(|node| node.undecidable),
             bad_shards: counters.bad_shards(),
             reencoded: counters.reencoded_versions(),
+            parity_changes: counters.parity_changes(),
             scrubs: maintenance.scrubs(),
             complete: self.is_healed(peers),
             scan: self.scan_progress(),
         }
+    }
+
+    fn layout_metrics(&self) -> LayoutSnapshot {
+        let mut snapshot = LayoutSnapshot {
+            moved_bytes: self.store.counters().moved_shard_bytes(),
+            ..LayoutSnapshot::default()
+        };
+        for (pool, layout) in &self.cluster_state.view().layouts {
+            if self.store.is_pool_in_use(*pool) {
+                let lost = layout.present_drives().filter(|(_, entry)| entry.is_lost);
+                snapshot.lost_drives += lost.count() as u64;
+                snapshot.pending_moves += layout.pending_moves() as u64;
+            }
+        }
+        snapshot
     }
 
     fn event_metrics(&self) -> EventSnapshot {
@@ -289,10 +319,11 @@ impl LocalNode {
         all_drives(&self.topology, self.admin_client.as_ref())
     }
 
-    /// Returns the metrics of either the local or the remote drives.
+    /// Returns the metrics of either the local or the remote drives. Omits drained ones, so that
+    /// unplugging them raises no alert.
     pub(crate) fn drive_metrics(&self, is_local: bool) -> Vec<DriveSnapshot> {
         let shares = space_shares(&self.drive_reports());
-        let handle = |(handle, geometry): (&Arc<DriveHandle>, Geometry)| {
+        let snapshot = |(pool, (drive, handle)): (&PoolView, (u16, &DriveHandle))| {
             let stats = handle
                 .local()
                 .map(|local| local.stats())
@@ -306,7 +337,8 @@ impl LocalNode {
             DriveSnapshot {
                 path: handle.path().display().to_string(),
                 position: (pos.pool, pos.set, pos.drive_index),
-                geometry,
+                geometry: pool.classes.standard,
+                holds_data: pool.rows.holds_data(drive),
                 online,
                 healing: handle.status() == Status::Rebuilding,
                 full: handle.status() == Status::Full,
@@ -328,40 +360,46 @@ impl LocalNode {
                 reattachments: handle.reattachments(),
             }
         };
-        let handles = self.topology.sets.iter().flat_map(|set| {
-            let geometry = self.classes(set).standard;
-            set.drives.iter().map(move |handle| (handle, geometry))
-        });
-        handles
-            .filter(|(handle, _)| (handle.node() == self.topology.node_id) == is_local)
-            .map(handle)
+        let pools = self.pool_views();
+        let drives = pools
+            .iter()
+            .flat_map(|pool| repeat(pool).zip(pool.undrained_drives()));
+        drives
+            .filter(|(_, (_, handle))| (handle.node() == self.topology.node_id) == is_local)
+            .map(snapshot)
             .collect()
     }
 
-    /// Returns a set's storage class geometries under the current settings.
-    pub fn classes(&self, set: &SetLayout<Arc<DriveHandle>>) -> StorageClasses {
-        self.store.classes(set.id.0).unwrap_or(set.classes)
+    /// Returns all listed pools, with their current rows and storage classes.
+    pub fn pool_views(&self) -> Vec<PoolView> {
+        self.topology
+            .current_pool_views(&self.cluster_state.view(), &self.store)
     }
 
-    /// Returns whether all sets use the default parity.
-    fn default_classes(&self) -> bool {
-        let is_default = |set: &SetLayout<Arc<DriveHandle>>| {
-            let counts = placement::drives_per_node(set.drives.iter().map(|handle| handle.node()));
-            let node_drives = counts.first().copied().unwrap_or(0);
-            let default =
-                StorageClasses::for_node_layout(set.drives.len(), node_drives, None, None);
-            default.is_ok_and(|default| default == self.classes(set))
-        };
-        self.topology.sets.iter().all(is_default)
+    /// Counts the nodes, except for offline ones that are drained or have never started.
+    pub(crate) fn expected_node_count(&self) -> usize {
+        let nodes = self.topology.nodes().into_iter();
+        nodes
+            .filter(|node| !self.cluster_state.is_absent(node.as_u64()))
+            .count()
     }
+}
+
+/// Returns whether a pool uses the default parity, which depends on its first drives.
+fn has_default_classes(pool: &PoolView) -> bool {
+    let width = pool.classes.standard.drives();
+    let nodes = pool.drives().take(width).map(|(_, handle)| handle.node());
+    let node_drives = placement::drives_per_node(nodes).first().copied();
+    StorageClasses::for_node_layout(width, node_drives.unwrap_or(0), None, None)
+        .is_ok_and(|default| default == pool.classes)
 }
 
 impl LocalNode {
     /// Returns whether this node could read and write without `node`: enough drives would remain,
     /// and enough shards of every object committed here.
     pub fn can_spare(&self, node: NodeId) -> bool {
-        let is_on_node = |set: usize, index: usize| {
-            let handle = self.topology.handle(set, index);
+        let is_on_node = |pool: u16, drive: u16| {
+            let handle = self.topology.drive(pool, drive);
             handle.is_some_and(|handle| handle.node() == node)
         };
         self.health_for(node).can_spare_node() && !self.store.healer().depends_on_drives(is_on_node)
@@ -413,12 +451,12 @@ impl LocalNode {
     }
 
     /// Returns a condition other than drive health that blocks writes through this node.
-    fn write_blocker(&self) -> Option<WriteBlocker> {
+    fn write_blocker(&self, pools: &[PoolView]) -> Option<WriteBlocker> {
         if *self.control.frozen().borrow() {
             Some(WriteBlocker::Frozen)
         } else if self.iam.check_staleness().is_err() {
             Some(WriteBlocker::Isolated)
-        } else if self.cluster_state.is_stalled() || !has_raft_drives(self) {
+        } else if self.cluster_state.is_stalled() || !has_raft_drives(self, pools) {
             Some(WriteBlocker::NoRaftQuorum)
         } else if self.encrypts_by_default && self.keyring.health().last_error.is_some() {
             Some(WriteBlocker::KeyUnavailable)
@@ -445,40 +483,30 @@ impl LocalNode {
         } else {
             Phase::Serving
         };
-        let set = |set: &SetLayout<Arc<DriveHandle>>| {
-            let count = |test: &dyn Fn(&DriveHandle) -> bool| {
-                set.drives.iter().filter(|handle| test(handle)).count()
-            };
-            let is_local = |handle: &DriveHandle| handle.node() == node && is_online(handle);
-            SetHealth {
-                id: set.id,
-                geometry: self.classes(set).standard,
-                online: count(&is_online),
-                local: count(&is_local),
-                healing: count(&|handle| handle.status() == Status::Rebuilding),
-                local_healing: count(&|handle| {
-                    is_local(handle) && handle.status() == Status::Rebuilding
-                }),
-                read_only: count(&|handle| handle.status() == Status::ReadOnly),
-                local_read_only: count(&|handle| {
-                    is_local(handle) && handle.status() == Status::ReadOnly
-                }),
-                full: count(&|handle| handle.status() == Status::Full),
-                local_full: count(&|handle| is_local(handle) && handle.status() == Status::Full),
+        let pools = self.pool_views();
+        let (mut sets, mut healing_drives) = (Vec::new(), 0);
+        for pool in &pools {
+            if self.store.is_pool_in_use(pool.number) {
+                let statuses = &pool.statuses(DriveHandle::status);
+                let geometry = pool.classes.standard;
+                sets.extend(
+                    pool.rows
+                        .health(pool.number, geometry, statuses, Some(node)),
+                );
+                healing_drives += pool.rows.count_healing(statuses);
             }
-        };
-        let used = self.topology.sets.iter();
-        let used = used.filter(|set| self.store.is_pool_in_use(set.id.0));
+        }
         HealthView {
             phase,
-            sets: used.map(set).collect(),
+            sets,
+            healing_drives,
             raft_margin: members
                 .map_or(RaftMargin::Spare, |members| self.raft_margin(members, node)),
             may_be_partitioned: members.is_some()
                 && self.cluster_state.is_stalled()
                 && !self.cluster_state.is_read_only(),
-            blocker: self.write_blocker(),
-            default_classes: self.default_classes(),
+            blocker: self.write_blocker(&pools),
+            default_classes: pools.iter().all(has_default_classes),
         }
     }
 }
@@ -511,14 +539,10 @@ impl MonitoredNode for LocalNode {
             .iter()
             .flat_map(NodeAdminClient::live_peers)
             .collect();
-        let nodes: BTreeSet<_> = self
-            .topology
-            .handles()
-            .map(|handle| handle.node())
-            .collect();
+        let pools = self.pool_views();
         let state = self.cluster_state.view();
         let members = self.admin_client.as_ref().map(NodeAdminClient::members);
-        let classes = self.topology.sets.first().map(|set| self.classes(set));
+        let classes = pools.first().map(|pool| pool.classes);
         let upload_pool = &self.topology.options.limits.upload_pool;
         let setup_failed = self.setup.lock().error.is_some();
         MetricsSnapshot {
@@ -526,7 +550,7 @@ impl MonitoredNode for LocalNode {
             health: self.health(),
             drives: self.drive_metrics(true),
             remote_drives: self.drive_metrics(false),
-            nodes: (1 + peers.len(), nodes.len()),
+            nodes: (1 + peers.len(), self.expected_node_count()),
             peers: self.admin_client.as_ref().map(|client| PeerSnapshot {
                 traffic: client.traffic(),
                 round_trips: client.pings(),
@@ -542,6 +566,7 @@ impl MonitoredNode for LocalNode {
                 .borrow()
                 .to_metrics(&state, self.cluster_state.now()),
             upload_memory: (upload_pool.used(), upload_pool.capacity()),
+            layout: self.layout_metrics(),
             keys_moved: self.store.counters().moved_keys(),
             guardrails: self.iam.guardrails(),
             lock_denials: self.store.counters().lock_denials(),
@@ -603,11 +628,10 @@ impl ServingStatus for LocalNode {
         results.filter_map(|(_, fault)| fault).collect()
     }
 
-    fn missing_shards(&self) -> Vec<((u16, u16), usize)> {
-        let sets = self.topology.sets.iter().map(|set| set.id);
-        sets.zip(self.store.healer().missing_shards())
-            .filter(|(_, missing)| *missing > 0)
-            .collect()
+    fn missing_shards(&self) -> Vec<(u16, usize)> {
+        let mut pools = self.store.healer().missing_shards();
+        pools.retain(|(_, missing)| *missing > 0);
+        pools
     }
 
     fn certificate_expiry_s(&self) -> Option<u64> {

@@ -18,7 +18,7 @@ use server_telemetry::router::MonitoredNode;
 use crate::cluster::ServingStatus;
 use crate::drives::discovery::SecretLocation;
 use crate::fault_tolerance;
-use crate::local_node::LocalNode;
+use crate::local_node::{LayoutReport, LocalNode};
 use crate::node_faults::SLOW;
 use crate::root_credential::mismatch_reason;
 
@@ -83,6 +83,8 @@ pub struct NodeFacts {
     pub has_setup_failed: bool,
     /// The buckets with ACLs disabled for which it has recently received `public-read`.
     pub ignored_acl_buckets: Vec<String>,
+    /// Its report on the layout of each pool, if it is the Raft leader.
+    pub layouts: BTreeMap<u16, LayoutReport>,
 }
 
 /// The buckets whose replication is not current.
@@ -135,6 +137,7 @@ impl LocalNode {
             let audit = &self.sources.sinks.audit;
             let webhooks = audit.webhooks().into_iter();
             let has_setup_failed = self.setup.lock().error.is_some();
+            let layouts = self.layout_reports.lock().clone();
             let recent = |name| self.samples.recent_count(name, RECENT_SAMPLES);
             NodeFacts {
                 version: release::VERSION.to_owned(),
@@ -183,6 +186,7 @@ impl LocalNode {
                 has_secret_on_drives: self.topology.has_shares.load(Ordering::Relaxed)
                     || matches!(self.topology.secret_location, SecretLocation::Shares),
                 has_setup_failed,
+                layouts,
                 ignored_acl_buckets: self
                     .ignored_acls
                     .buckets(&self.cluster_state.view(), self.cluster_state.now()),

@@ -16,7 +16,7 @@ use types::Slot;
 use crate::bucket_usage::UsageSnapshot;
 use crate::drives::discovery::Topology;
 use crate::drives::pool_capacity::pool_capacities;
-use crate::drives::status::reported_health;
+use crate::drives::pool_view::PoolView;
 use crate::local_node::{LocalNode, all_drives};
 
 /// Interval for checking whether slots need to move.
@@ -28,14 +28,14 @@ const AUTO_REBALANCE_SLOTS_MIN: usize = 32;
 
 /// Returns the capacities of the pools that accept new objects.
 fn active_capacities(
-    topology: &Topology,
+    pools: &[PoolView],
     drives: &[NodeDriveStatus],
     state: &State,
     usage: &UsageSnapshot,
 ) -> Option<Vec<PoolCapacity>> {
     let is_active = |pool| state.has_pool(pool) && !state.pools.drained.contains(&pool);
     let stored = |pool| is_active(pool).then(|| estimate_stored_bytes(pool, &state.pools, usage));
-    pool_capacities(topology, drives, stored)
+    pool_capacities(pools, drives, stored)
 }
 
 /// Estimates the object bytes in a pool, assuming equally large slots. A relocating slot counts
@@ -66,10 +66,11 @@ pub fn check_can_drain(node: &LocalNode, pool: u16) -> BoxFuture<'_, Result<(), 
         let is_draining = |other: &u16| *other == pool || state.pools.drained.contains(other);
         let mut planned = state.pools.clone();
         planned.drained.insert(pool);
-        let policy = MovePolicy::new(&node.topology, &node.store, &state, &planned);
+        let pools = node.pool_views();
+        let policy = MovePolicy::new(&pools, &state, &planned);
         let as_target = |other| policy.allows(pool, other).then_some(0);
         let drives = all_drives(&node.topology, node.admin_client.as_ref());
-        let capacities = pool_capacities(&node.topology, &drives, as_target).unwrap_or_default();
+        let capacities = pool_capacities(&pools, &drives, as_target).unwrap_or_default();
         let free: u64 = capacities.iter().map(|capacity| capacity.free).sum();
         let draining = (0..).take(capacities.len()).filter(is_draining);
         let stored = draining.map(|pool| estimate_stored_bytes(pool, &state.pools, &usage));
@@ -102,6 +103,7 @@ pub fn check_can_fill(node: &LocalNode, pool: u16) -> Result<(), String> {
         return Ok(());
     };
     let mut missing = node.topology.nodes();
+    missing.retain(|peer| !node.cluster_state.is_absent(peer.as_u64()));
     for member in admin_client.members().live_members() {
         if member.status.pools.contains_key(&pool) {
             missing.remove(&member.node);
@@ -142,10 +144,11 @@ pub fn run(
                 && cluster_state.is_leader()
             {
                 let drives = drives();
-                let capacities = active_capacities(&topology, &drives, &state, &usage.borrow());
+                let pools = topology.current_pool_views(&state, &store);
+                let capacities = active_capacities(&pools, &drives, &state, &usage.borrow());
                 if let Some(capacities) = capacities {
-                    let policy = MovePolicy::new(&topology, &store, &state, &state.pools);
-                    let blocked = pools_without_quorum(&topology, &store, &drives);
+                    let policy = MovePolicy::new(&pools, &state, &state.pools);
+                    let blocked = pools_without_quorum(&pools, &drives);
                     log_failure(
                         reassign_slots(
                             &cluster_state,
@@ -162,34 +165,19 @@ pub fn run(
     })
 }
 
-/// Returns the strength of each listed pool under the current storage class settings.
-pub fn strengths(topology: &Topology, store: &Store) -> BTreeMap<u16, PoolStrength> {
-    let mut strengths = BTreeMap::new();
-    for set in &topology.sets {
-        let geometry = store.classes(set.id.0).unwrap_or(set.classes).standard;
-        let set_strength =
-            PoolStrength::of_set(geometry, set.drives.iter().map(|handle| handle.node()));
-        let pool_strength = strengths.entry(set.id.0).or_insert(set_strength);
-        *pool_strength = set_strength.intersect(*pool_strength);
-    }
-    strengths
+/// Returns the strength of each pool.
+pub fn strengths(pools: &[PoolView]) -> BTreeMap<u16, PoolStrength> {
+    let strength =
+        |pool: &PoolView| Some((pool.number, pool.rows.strength(pool.classes.standard)?));
+    pools.iter().filter_map(strength).collect()
 }
 
-/// Returns the pools that have an erasure set without read or write quorum.
-fn pools_without_quorum(
-    topology: &Topology,
-    store: &Store,
-    drives: &[NodeDriveStatus],
-) -> BTreeSet<u16> {
-    let mut pools = BTreeSet::new();
-    for set in &topology.sets {
-        let geometry = store.classes(set.id.0).unwrap_or(set.classes).standard;
-        let health = reported_health(set.id, geometry, drives);
-        if !(health.is_readable() && health.is_writable()) {
-            pools.insert(set.id.0);
-        }
-    }
-    pools
+/// Returns the pools that have a row without read or write quorum.
+fn pools_without_quorum(pools: &[PoolView], drives: &[NodeDriveStatus]) -> BTreeSet<u16> {
+    let rows = pools.iter().flat_map(|pool| pool.reported_health(drives));
+    rows.filter(|row| !(row.is_readable() && row.is_writable()))
+        .map(|row| row.id.0)
+        .collect()
 }
 
 /// Keeps slots from moving to a weaker pool unless an operator asked for it (decision 0036).
@@ -200,8 +188,8 @@ struct MovePolicy<'a> {
 }
 
 impl<'a> MovePolicy<'a> {
-    fn new(topology: &Topology, store: &Store, state: &State, pools: &'a Pools) -> Self {
-        let mut strengths = strengths(topology, store);
+    fn new(views: &[PoolView], state: &State, pools: &'a Pools) -> Self {
+        let mut strengths = strengths(views);
         strengths.retain(|pool, _| state.has_pool(*pool));
         Self { pools, strengths }
     }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_state::ClusterState;
-use drive::{Drive, Identity, LocalDrive, Status};
+use drive::{Drive, Identity, LocalDrive};
 use futures_util::future::{BoxFuture, join_all};
 use maintenance::{MaintenanceStats, RebuildProgress};
 use membership::NodeDriveStatus;
@@ -59,7 +59,7 @@ pub fn run(
                     join_all(topology.open_drives().iter().map(|drive| drive.check_files())).await;
                     report_lost_files(&topology, &store, admin_client.as_ref()).await;
                     activate_rebuilt(&topology, &cluster_state, &store).await;
-                    log_stalled_sets(&topology);
+                    log_stalled_pools(&topology, &cluster_state);
                     log_progress(&topology, &store, &stats, admin_client.as_ref());
                     let has_scrubbed = std::mem::replace(&mut scrubs, stats.scrubs()) < scrubs;
                     // Log parity can restore an inline object that heal reports as lost.
@@ -87,13 +87,12 @@ async fn report_lost_files(
     let affected = topology.open_drives().into_iter();
     let affected = affected.filter(|drive| drive.take_lost_files());
     let affected: Vec<Identity> = affected.map(|drive| drive.identity()).collect();
-    for Identity { pool, set, .. } in affected {
-        store.healer().request_full_file_check(pool, set);
+    for Identity { pool, .. } in affected {
+        store.healer().request_full_file_check(pool);
         if let Some(admin_client) = admin_client {
             let pool = pool.into();
-            let set = set.into();
             admin_client
-                .broadcast(CheckShardFilesRequest { pool, set })
+                .broadcast(CheckShardFilesRequest { pool })
                 .await;
         }
     }
@@ -116,7 +115,7 @@ async fn activate_rebuilt(topology: &Topology, cluster_state: &ClusterState, sto
         entry.is_some_and(|entry| rebuilt.contains(&entry))
     };
     for drive in rebuilding_drives(topology).iter().filter(is_rebuilt) {
-        activate(cluster_state, drive).await;
+        activate(topology, cluster_state, drive).await;
     }
 }
 
@@ -129,8 +128,9 @@ pub(crate) fn scan_progress(
 ) -> ScanProgress {
     let drives = all_drives(topology, admin_client);
     let rebuilds = stats.rebuilds().into_iter();
-    let rebuilds =
-        rebuilds.map(|(set, rebuild)| estimate_rebuild(rebuild, estimate_set_keys(&drives, set)));
+    let rebuilds = rebuilds.map(|(pool, rebuild)| {
+        estimate_rebuild(rebuild, estimate_rebuild_keys(store, &drives, pool))
+    });
     if let Some(progress) = rebuilds.reduce(combine_parallel) {
         return progress;
     }
@@ -170,17 +170,33 @@ fn combine_parallel(one: ScanProgress, other: ScanProgress) -> ScanProgress {
     }
 }
 
-/// Estimates the number of keys in the set with this ID.
-pub(crate) fn estimate_set_keys(drives: &[NodeDriveStatus], set: usize) -> u64 {
-    let is_member =
-        |drive: &&NodeDriveStatus| usize::from(drive.pool) << 16 | usize::from(drive.set) == set;
-    estimate_key_count(drives.iter().filter(is_member).cloned())
+/// Estimates the number of keys in the slots that this node rebuilds in a pool.
+pub(crate) fn estimate_rebuild_keys(store: &Store, drives: &[NodeDriveStatus], pool: u16) -> u64 {
+    let slots = store.healer().rebuilding_slots(pool) as u64;
+    estimate_pool_keys(store, drives, |id| id == pool)
+        .saturating_mul(slots)
+        .div_ceil(Slot::COUNT.into())
+}
+
+/// Estimates the number of keys in the selected pools.
+pub(crate) fn estimate_pool_keys(
+    store: &Store,
+    drives: &[NodeDriveStatus],
+    is_selected: impl Fn(u16) -> bool,
+) -> u64 {
+    let selected = drives.iter().filter(|drive| is_selected(drive.pool));
+    estimate_key_count(selected.map(|drive| {
+        (
+            drive,
+            store.slots_on_drive((drive.pool, drive.set, drive.index)),
+        )
+    }))
 }
 
 /// Estimates the number of keys in the slots that this node holds.
 pub(crate) fn estimate_leased_keys(store: &Store, drives: Vec<NodeDriveStatus>) -> u64 {
     let held = (0..Slot::COUNT).filter(|slot| store.holds_lease(Slot::new(*slot)));
-    let expected = estimate_key_count(drives.into_iter()).saturating_mul(held.count() as u64);
+    let expected = estimate_pool_keys(store, &drives, |_| true).saturating_mul(held.count() as u64);
     expected.div_ceil(Slot::COUNT.into())
 }
 
@@ -199,27 +215,29 @@ fn estimate_progress(elapsed: Duration, scanned: u64, expected: u64) -> ScanProg
     }
 }
 
-/// Estimates the number of keys from the largest index in each set. Errs high, because a key may
-/// have several entries.
-pub(crate) fn estimate_key_count(drives: impl Iterator<Item = NodeDriveStatus>) -> u64 {
-    let mut sets: BTreeMap<(u16, u16), u64> = BTreeMap::new();
-    for drive in drives {
-        let largest = sets.entry((drive.pool, drive.set)).or_default();
-        *largest = drive.entries.max(*largest);
+/// Estimates the number of keys from the drive with the most index entries per slot in each pool.
+/// Errs high, because a key may have several entries.
+fn estimate_key_count<'a>(drives: impl Iterator<Item = (&'a NodeDriveStatus, usize)>) -> u64 {
+    let mut pools = BTreeMap::<u16, u64>::new();
+    for (drive, slots) in drives {
+        let total = drive
+            .entries
+            .saturating_mul(Slot::COUNT.into())
+            .checked_div(slots as u64);
+        let largest = pools.entry(drive.pool).or_default();
+        *largest = total.unwrap_or(0).max(*largest);
     }
-    sets.into_values().fold(0, u64::saturating_add)
+    pools.into_values().fold(0, u64::saturating_add)
 }
 
-/// Logs the sets in which most drives are rebuilding, which leaves no read quorum to rebuild from.
-fn log_stalled_sets(topology: &Topology) {
-    for set in &topology.sets {
-        let rebuilding = set
-            .drives
-            .iter()
-            .filter(|entry| entry.status() == Status::Rebuilding);
-        if 2 * rebuilding.count() > set.drives.len() {
-            let (pool, set) = set.id;
-            tracing::error!(pool, set, "{}", StateInitError::StaleDrives);
+/// Logs the pools with a row in which most drives are rebuilding, which leaves no read quorum to
+/// rebuild from.
+fn log_stalled_pools(topology: &Topology, cluster_state: &ClusterState) {
+    for pool in topology.pool_views(&cluster_state.view()) {
+        let (geometry, statuses) = (pool.classes.standard, pool.statuses(Drive::status));
+        let rows = pool.rows.health(pool.number, geometry, &statuses, None);
+        if rows.iter().any(|row| 2 * row.healing > geometry.drives()) {
+            tracing::error!(pool = pool.number, "{}", StateInitError::StaleDrives);
         }
     }
 }
@@ -293,13 +311,28 @@ mod tests {
     }
 
     #[test]
-    fn key_estimate_sums_largest_index_of_each_set() {
-        let drive = |(set, entries)| NodeDriveStatus {
-            set,
-            entries,
-            ..NodeDriveStatus::default()
+    fn key_estimate_extrapolates_the_densest_drive_of_each_pool() {
+        let drive = |(pool, entries, slots)| {
+            (
+                NodeDriveStatus {
+                    pool,
+                    entries,
+                    ..NodeDriveStatus::default()
+                },
+                slots,
+            )
         };
-        let drives = [(0, 0), (0, 70), (0, 69), (1, 30), (1, 0)];
-        assert_eq!(estimate_key_count(drives.into_iter().map(drive)), 100);
+        let drives = [
+            (0, 0, 512),
+            (0, 35, 512),
+            (0, 17, 256),
+            (1, 30, 1024),
+            (1, 9, 0),
+        ]
+        .map(drive);
+        assert_eq!(
+            estimate_key_count(drives.iter().map(|(drive, slots)| (drive, *slots))),
+            100
+        );
     }
 }

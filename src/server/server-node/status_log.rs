@@ -54,7 +54,9 @@ pub fn run(node: Arc<LocalNode>) -> BoxFuture<'static, ()> {
                 .iter()
                 .flat_map(NodeAdminClient::live_peers)
                 .collect();
-            log.update_nodes(node.cluster_state.peers(), &live);
+            let mut peers = node.cluster_state.peers();
+            peers.retain(|(peer, _)| !node.cluster_state.is_absent(*peer));
+            log.update_nodes(peers, &live);
             log.update_faults(&node);
             log.update_peer_faults(&live);
             log.update_writes(health.write_blocker());
@@ -127,9 +129,9 @@ impl StatusLog {
     }
 
     fn update_healing(&mut self, health: &HealthView, healed: bool) {
-        let is_degraded = |set: &SetHealth| set.healing > 0 || set.online < set.geometry.drives();
+        let is_degraded = !health.sets.iter().all(SetHealth::is_complete);
         // Routine repairs of single objects do not start a new episode.
-        if health.sets.iter().any(is_degraded) || (!healed && self.polls_until_healed > 0) {
+        if is_degraded || (!healed && self.polls_until_healed > 0) {
             self.polls_until_healed = HEALED_POLLS;
         } else if self.polls_until_healed > 0 {
             self.polls_until_healed -= 1;

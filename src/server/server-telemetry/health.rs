@@ -52,10 +52,10 @@ pub enum Phase {
     Draining,
 }
 
-/// The current drive counts of an erasure set.
+/// The current drive counts of an erasure set, which is one row of a pool's layout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SetHealth {
-    /// The pool, and the number of the set within it.
+    /// The pool, and the set number in the name of one of its drives.
     pub id: (u16, u16),
     /// The geometry of the standard storage class when all drives are online.
     pub geometry: Geometry,
@@ -78,6 +78,27 @@ pub struct SetHealth {
 }
 
 impl SetHealth {
+    /// Returns the health of a set that has no drive online.
+    pub fn offline(id: (u16, u16), geometry: Geometry) -> Self {
+        Self {
+            id,
+            geometry,
+            online: 0,
+            local: 0,
+            healing: 0,
+            local_healing: 0,
+            read_only: 0,
+            local_read_only: 0,
+            full: 0,
+            local_full: 0,
+        }
+    }
+
+    /// Returns whether all drives are online, and none is being rebuilt.
+    pub fn is_complete(&self) -> bool {
+        self.quorum_drives() == self.geometry.drives()
+    }
+
     /// Returns the write quorum with `online` drives. Parity increases while drives are offline.
     pub(crate) fn write_quorum(&self, online: usize) -> usize {
         let down = self.geometry.drives().saturating_sub(online);
@@ -201,8 +222,11 @@ pub enum WriteBlocker {
 pub struct HealthView {
     /// The node's lifecycle phase.
     pub phase: Phase,
-    /// Every set of every pool; none while drives are not open.
+    /// The rows of the pools in use, ordered by ID; none while drives are not open. A row appears
+    /// under the ID of each of its drives, and equal entries appear once.
     pub sets: Vec<SetHealth>,
+    /// The number of online drives on which any slot is being rebuilt.
+    pub healing_drives: usize,
     /// Whether the Raft majority would survive without this node.
     pub raft_margin: RaftMargin,
     /// Whether this cluster node has lost contact with the Raft quorum, outside read-only mode.
@@ -336,7 +360,7 @@ fn with_write_headers(mut response: ProbeResponse, view: &HealthView) -> ProbeRe
         .map(|set| set.write_quorum(set.online))
         .max()
         .unwrap_or(0);
-    let healing: usize = view.sets.iter().map(|set| set.healing).sum();
+    let healing = view.healing_drives;
     response
         .headers
         .push(("x-minio-write-quorum", quorum.to_string()));
@@ -379,6 +403,7 @@ mod tests {
     fn view(phase: Phase, sets: Vec<SetHealth>) -> HealthView {
         HealthView {
             phase,
+            healing_drives: sets.iter().map(|set| set.healing).sum(),
             sets,
             raft_margin: RaftMargin::Spare,
             may_be_partitioned: false,

@@ -27,6 +27,6 @@ pub(crate) use page::ListFormat;
 pub use peers::PeerSnapshot;
 pub(crate) use render::{render, render_list};
 pub(crate) use snapshot::Section;
-pub use snapshot::{DriveSnapshot, HealSnapshot, MetricsSnapshot, ScanProgress};
+pub use snapshot::{DriveSnapshot, HealSnapshot, LayoutSnapshot, MetricsSnapshot, ScanProgress};
 pub use state_usage::StateUsage;
 pub use usage::{BucketMetrics, Usage};

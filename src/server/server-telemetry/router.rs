@@ -261,6 +261,7 @@ mod tests {
             HealthView {
                 phase: Phase::Serving,
                 sets: vec![set],
+                healing_drives: 0,
                 raft_margin: RaftMargin::Spare,
                 may_be_partitioned: false,
                 blocker: None,
@@ -291,6 +292,7 @@ mod tests {
                 governance_bypasses: 0,
                 guardrails: iam::Guardrails::default(),
                 slots_moving,
+                layout: crate::metrics::LayoutSnapshot::default(),
                 keys: kms::KeySourceHealth::default(),
                 is_leader: true,
                 staleness_secs: 0,

@@ -133,6 +133,7 @@ fn starting_response<B>(request: &Request<B>, reason: &str) -> Response<Full<Byt
             &HealthView {
                 phase: Phase::Starting,
                 sets: Vec::new(),
+                healing_drives: 0,
                 raft_margin: RaftMargin::Spare,
                 may_be_partitioned: false,
                 blocker: None,

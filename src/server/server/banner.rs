@@ -207,7 +207,12 @@ mod tests {
     use super::*;
 
     fn sample_info() -> BannerInfo {
-        let drives = |drives| Some(admin_types::info::Tolerance { drives, nodes: 0 });
+        let drives = |drives| {
+            Some(admin_types::info::Tolerance {
+                drives,
+                ..Default::default()
+            })
+        };
         BannerInfo {
             release_build: true,
             listening: vec!["[::]:9000".parse().unwrap()],

@@ -271,6 +271,8 @@ async fn run(
         () = stop.next() => return Ok(()),
     };
 
+    // The storage classes depend on the width of the pools, which the arguments may not have.
+    let config = started.config.clone();
     // Apply the stored settings before background work starts. They may extend the upload expiry,
     // or have gained a notification target while this node was waiting for its peers.
     let current = effective_config(&config, &started.cluster_state.view().settings.current);
@@ -286,9 +288,11 @@ async fn run(
         .admin_server
         .open(Arc::clone(&node), Arc::clone(&updater), host);
     server_node::metrics_sampler::spawn(&node, &ports.metrics);
-    let backend = ClusterAdmin::new(&config, &node, &updater, started.cluster_handle.as_ref());
+    let backend = ClusterAdmin::new(&config, &node, &updater);
     let backend = Arc::new(backend);
     background.tasks.spawn(Arc::clone(&backend).run_advisor());
+    let reprotect = server_node::reprotection::run(Arc::clone(&node), rate_tx.subscribe().into());
+    background.tasks.spawn(reprotect);
     let bulk = bulk_service(&node, Arc::clone(&ports.in_memory));
     let api = ApiBuilder {
         bulk: Arc::clone(&bulk),
@@ -302,6 +306,12 @@ async fn run(
         apply_settings(&api.node, config);
         api.build(config)
     });
+    // Only now does the store have the storage classes of the runtime settings.
+    background.tasks.spawn(maintenance::run_parity(
+        Arc::clone(background.maintenance.runner()),
+        Arc::clone(&node.cluster_state),
+        Arc::clone(&node.store),
+    ));
     let sinks = Arc::clone(&node.sources.sinks);
     let service = RequestLogger::new(config.trust.proxies.clone(), Arc::clone(&reloadable), sinks);
     tokio::spawn(reloadable.watch_settings());
@@ -489,6 +499,7 @@ fn build_node(
         profiler: Profiler::default(),
         samples: Default::default(),
         advisor_results: Default::default(),
+        layout_reports: Default::default(),
         heal_jobs: HealJobs::new(&started.cluster_state, &started.store, runner),
         jobs: Arc::clone(runner),
         sources: Arc::clone(&started.sources),
@@ -644,7 +655,7 @@ fn apply_settings(node: &LocalNode, config: &Config) {
     for pool in &config.pools {
         if let Some(set) = node
             .topology
-            .sets
+            .sets()
             .iter()
             .find(|set| set.pattern == pool.args)
         {
@@ -736,6 +747,12 @@ impl BackgroundTasks {
                 Arc::clone(store),
             ));
         }
+        tasks.spawn(maintenance::run_layout_agent(
+            topology.node_id,
+            Arc::clone(cluster_state),
+            Arc::clone(store),
+            Arc::clone(runner),
+        ));
         tokio::spawn(rebuild::run(
             Arc::clone(topology),
             Arc::clone(cluster_state),
@@ -841,7 +858,8 @@ fn spawn_usage_tasks(
 }
 
 /// Stops the cluster tasks and Raft, then flushes and closes the drives.
-async fn close(started: StartedNode) {
+async fn close(mut started: StartedNode) {
+    started.tasks.shutdown().await;
     started.store.flush_watermarks();
     if let Some(cluster_handle) = started.cluster_handle {
         cluster_handle.shutdown().await;
@@ -888,7 +906,7 @@ fn announce(
     if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
         tracing::warn!(%error, "failed to notify the service manager of readiness");
     }
-    let sets = &node.topology.sets;
+    let sets = node.topology.sets();
     let root = node.cluster_state.view().root.clone();
     let info = BannerInfo {
         release_build: env!("BUILD_PROFILE") == "release",
@@ -909,7 +927,7 @@ fn announce(
         sets: sets.len(),
         pools: node.topology.pools().len(),
         tolerance: fault_tolerance::nominal(node),
-        drives_per_disk: drives_per_disk(&node.drive_reports()),
+        drives_per_disk: drives_per_disk(&node.pool_views(), &node.drive_reports()),
         secret_location: node.topology.secret_location.backup_advice(),
         root_disabled: config.trust.root_disabled,
     };

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use layout::RepairPolicy;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout};
 
@@ -20,6 +21,10 @@ pub struct MaintenanceConfig {
     pub poll_interval: Duration,
     /// Maximum backoff between heal scans that leave something unhealed.
     pub max_retry_delay: Duration,
+    /// When the data of offline hardware is rebuilt on other drives.
+    pub repair: RepairPolicy,
+    /// How long a pool must be healthy before extra parity is reclaimed. `None` disables that.
+    pub reclaim_delay: Option<Duration>,
 }
 
 impl Default for MaintenanceConfig {
@@ -32,6 +37,11 @@ impl Default for MaintenanceConfig {
             expiry_interval: Duration::from_secs(6 * 3600),
             poll_interval: Duration::from_secs(1),
             max_retry_delay: Duration::from_secs(600),
+            reclaim_delay: Some(Duration::from_mins(10)),
+            repair: RepairPolicy {
+                drive_delay: Some(Duration::from_mins(30)),
+                node_delay: Some(Duration::from_hours(6)),
+            },
         }
     }
 }

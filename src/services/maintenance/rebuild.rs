@@ -1,4 +1,4 @@
-//! Runs the rebuild of this node's drives in one erasure set. Sets are rebuilt in parallel.
+//! Runs the rebuild of this node's positions in one pool. Pools are rebuilt in parallel.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,22 +16,22 @@ use crate::stats::{MaintenanceStats, RebuildProgress};
 /// The limit of the backoff between short rounds. A long round is followed by a longer delay.
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
 
-/// Rebuilds the drives of `set` whenever they need it, and signals the end of each round.
+/// Rebuilds the drives of `pool` whenever they need it, and signals the end of each round.
 pub(crate) async fn run(
     runner: Arc<JobRunner>,
     store: Arc<Store>,
     stats: Arc<MaintenanceStats>,
-    set: usize,
+    pool: u16,
     rebuilt_tx: watch::Sender<()>,
 ) {
-    let key = format!("jobs/rebuild/{set:08x}");
+    let key = format!("jobs/rebuild/{pool}");
     let create_job = async || {
         let config = runner.config.current();
         let checkpoint = LocalCheckpoint::<IndexPosition>::load(&store, &key).await;
         RebuildJob {
             store: &store,
             stats: &stats,
-            set,
+            pool,
             rebuilt_tx: &rebuilt_tx,
             rebuild: None,
             round_started: Instant::now(),
@@ -44,20 +44,20 @@ pub(crate) async fn run(
         }
     };
     loop {
-        while !store.healer().needs_rebuild(set) {
+        while !store.healer().needs_rebuild(pool) {
             sleep(runner.config.current().poll_interval).await;
         }
         runner
-            .run_for_set(JobKind::Heal, set, create_job().await)
+            .run_alone(JobKind::Heal, &format!("pool {pool}"), create_job().await)
             .await;
-        stats.set_rebuild_progress(set, None);
+        stats.set_rebuild_progress(pool, None);
     }
 }
 
 struct RebuildJob<'a> {
     store: &'a Store,
     stats: &'a MaintenanceStats,
-    set: usize,
+    pool: u16,
     rebuilt_tx: &'a watch::Sender<()>,
     checkpoint: LocalCheckpoint<IndexPosition>,
     /// `None` before the first step and after the last.
@@ -78,16 +78,16 @@ impl RebuildJob<'_> {
     async fn wait_for_next_round(&mut self, delay: Duration, progress: &Progress) {
         progress.set_waiting("the next attempt to rebuild the remaining keys");
         let deadline = Instant::now() + delay;
-        let offline = self.store.healer().offline_drives_in(self.set);
+        let offline = self.store.healer().offline_drives_in(self.pool);
         while Instant::now() < deadline
-            && self.store.healer().offline_drives_in(self.set) >= offline
+            && self.store.healer().offline_drives_in(self.pool) >= offline
             && !self.rebuild.as_ref().is_some_and(Rebuild::is_outdated)
         {
             sleep(delay.min(Duration::from_secs(1))).await;
         }
         self.round_started = Instant::now();
         self.done_at_start = 0;
-        progress.set(0, Extent::SetKeys(self.set));
+        progress.set(0, Extent::RebuildKeys(self.pool));
     }
 }
 
@@ -100,16 +100,16 @@ impl Job for RebuildJob<'_> {
             Some(rebuild) if !rebuild.is_outdated() => return Ok(()),
             Some(rebuild) => Some(rebuild.position()),
             None => {
-                progress.set(self.done_at_start, Extent::SetKeys(self.set));
+                progress.set(self.done_at_start, Extent::RebuildKeys(self.pool));
                 self.checkpoint.get().position.clone()
             }
         };
-        self.rebuild = self.store.healer().rebuild(self.set, position.as_deref());
+        self.rebuild = self.store.healer().rebuild(self.pool, position.as_deref());
         Ok(())
     }
 
     async fn step(&mut self, progress: &Progress) -> Result<Step, JobError> {
-        let is_needed = self.store.healer().needs_rebuild(self.set);
+        let is_needed = self.store.healer().needs_rebuild(self.pool);
         let Some(rebuild) = self.rebuild.as_mut().filter(|_| is_needed) else {
             // The checkpoint stays, because an offline drive may return.
             return Ok(Step::Exit);
@@ -129,7 +129,7 @@ impl Job for RebuildJob<'_> {
             resumed_at: self.done_at_start,
             elapsed,
         };
-        self.stats.set_rebuild_progress(self.set, Some(current));
+        self.stats.set_rebuild_progress(self.pool, Some(current));
         if next == RebuildStep::Continue {
             return Ok(Step::Continue);
         }

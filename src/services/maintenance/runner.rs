@@ -139,11 +139,16 @@ impl JobRunner {
             .await;
     }
 
-    /// Like [`Self::run`], for a job that uses only the drives of one of [`store::Store::set_ids`].
+    /// Like [`Self::run`], for a job that uses only the drives of one partition.
     /// It does not take turns with other jobs, so its speed applies to each drive.
     pub(crate) async fn run_for_set(&self, kind: JobKind, set: usize, job: impl Job) {
         let target = format!("pool {}, set {}", set >> 16, set & 0xffff);
-        self.run_in_lane(kind, &Lane::default(), &target, job).await;
+        self.run_alone(kind, &target, job).await;
+    }
+
+    /// Like [`Self::run`], without taking turns.
+    pub(crate) async fn run_alone(&self, kind: JobKind, target: &str, job: impl Job) {
+        self.run_in_lane(kind, &Lane::default(), target, job).await;
     }
 
     async fn run_in_lane(&self, kind: JobKind, lane: &Lane, target: &str, mut job: impl Job) {

@@ -92,7 +92,7 @@ impl Scrubber {
     pub(crate) async fn count_scrubs(self: Arc<Self>) {
         let mut counted: BTreeMap<usize, u64> = BTreeMap::new();
         loop {
-            let sets = self.store.used_set_ids().into_iter();
+            let sets = self.store.used_partition_ids().into_iter();
             let finished: BTreeMap<_, _> = sets.map(|set| (set, self.load(set).finished)).collect();
             let has_advanced = |(set, count): (&usize, &u64)| counted.get(set) != Some(count);
             if !counted.keys().eq(finished.keys()) {
@@ -156,7 +156,7 @@ impl Job for ScrubJob<'_> {
         // Bounded, because verifying the remaining shards matters most while a drive is dead.
         let config = config_rx.current();
         let deadline = Instant::now() + AVAILABILITY_TIMEOUT.min(config.scrub_interval);
-        let offline = || store.healer().offline_drives_in(self.set);
+        let offline = || store.healer().offline_drives_in((self.set >> 16) as u16);
         while offline() > self.known_offline && Instant::now() < deadline {
             progress.set_waiting("an offline drive");
             sleep(config.poll_interval).await;

@@ -39,7 +39,7 @@ pub struct MaintenanceStats {
     unhealed: AtomicU64,
     heal_complete: AtomicBool,
     is_scan_awaited: AtomicBool,
-    rebuilds: Mutex<BTreeMap<usize, RebuildProgress>>,
+    rebuilds: Mutex<BTreeMap<u16, RebuildProgress>>,
 }
 
 impl MaintenanceStats {
@@ -100,8 +100,8 @@ impl MaintenanceStats {
         self.last_scan_keys.load(Ordering::Relaxed)
     }
 
-    /// Returns the progress of this node's rebuilds, by set ID.
-    pub fn rebuilds(&self) -> BTreeMap<usize, RebuildProgress> {
+    /// Returns the progress of this node's rebuilds, by pool ID.
+    pub fn rebuilds(&self) -> BTreeMap<u16, RebuildProgress> {
         self.rebuilds.lock().clone()
     }
 
@@ -214,11 +214,11 @@ impl MaintenanceStats {
         self.scrubs.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(crate) fn set_rebuild_progress(&self, set: usize, progress: Option<RebuildProgress>) {
+    pub(crate) fn set_rebuild_progress(&self, pool: u16, progress: Option<RebuildProgress>) {
         let mut rebuilds = self.rebuilds.lock();
         match progress {
-            Some(progress) => rebuilds.insert(set, progress),
-            None => rebuilds.remove(&set),
+            Some(progress) => rebuilds.insert(pool, progress),
+            None => rebuilds.remove(&pool),
         };
     }
 }

@@ -1,10 +1,12 @@
-//! Applies leases, slot ownership and drive admissions from the cluster state to the store.
+//! Applies leases, layouts and drive admissions from the cluster state to the store.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_state::{ClusterState, Command, Lease, LeaseGrant, State};
+use cluster_state::{ChangeToken, ClusterState, Command, Lease, LeaseGrant, State};
 use futures_util::future::BoxFuture;
+use layout::{Admission, Layout};
 use store::Store;
 use tokio::sync::watch;
 use tokio::time::{interval, timeout};
@@ -23,6 +25,8 @@ pub struct StoreSync {
     start: StartId,
     leases: Vec<Lease>,
     generation: u16,
+    /// What was last applied to each pool.
+    layouts: BTreeMap<u16, (ChangeToken<Layout>, Vec<Admission>)>,
 }
 
 impl StoreSync {
@@ -33,16 +37,22 @@ impl StoreSync {
             start,
             leases: Vec::new(),
             generation: 0,
+            layouts: BTreeMap::new(),
         }
     }
 
     /// Applies the changes since the last call.
-    ///
-    /// Leases are applied before drive admissions, because an admission raises the fence of every
-    /// lease that the store considers its own.
     pub fn apply(&mut self, state: &State, store: &Store) {
         // Slot ownership comes first, because a lease uses the owning pool set before its grant.
         store.set_slot_pools(&slot_owners(&state.pools));
+        let changed = Vec::from_iter(layouts(state).filter(|(pool, _, admissions)| {
+            let current = (state.layouts[pool].change_token(), admissions.clone());
+            self.layouts.insert(*pool, current.clone()) != Some(current)
+        }));
+        store.apply_layouts(&changed, || self.apply_leases(state, store));
+    }
+
+    fn apply_leases(&mut self, state: &State, store: &Store) {
         // After a forced recovery, the cluster state has no record of the old leases and cannot
         // fence them, so revoke them all.
         if std::mem::replace(&mut self.generation, state.generation) < state.generation {
@@ -61,9 +71,6 @@ impl StoreSync {
             }
         }
         self.leases.clone_from(&state.leases);
-        for (pool, set) in sets(state) {
-            store.admit_drive(pool, set, state.membership_epoch(pool, set));
-        }
     }
 
     /// Applies all future changes, and publishes the last applied Raft index to `synced_index`.
@@ -142,10 +149,14 @@ pub fn catch_up(
     })
 }
 
-/// Returns the `(pool, set)` of every erasure set that has drives assigned.
-fn sets(state: &State) -> Vec<(u16, u16)> {
-    let sets = state.assignments.keys().map(|(pool, set, _)| (*pool, *set));
-    let mut sets: Vec<(u16, u16)> = sets.collect();
-    sets.dedup();
-    sets
+/// Applies all layouts to a store that has no leases yet.
+pub fn apply_layouts(state: &State, store: &Store) {
+    store.apply_layouts(&Vec::from_iter(layouts(state)), || {});
+}
+
+fn layouts(state: &State) -> impl Iterator<Item = (u16, &Layout, Vec<Admission>)> {
+    state
+        .layouts
+        .iter()
+        .map(|(pool, layout)| (*pool, &**layout, state.admissions(*pool)))
 }

@@ -56,13 +56,15 @@ impl Maintenance {
         ));
         tasks.spawn(expiry::run(Arc::clone(&runner), Arc::clone(&store)));
         let scrubber = Scrubber::new(Arc::clone(&runner), Arc::clone(&store), Arc::clone(&stats));
-        for set in store.set_ids() {
+        for set in store.partition_ids() {
             tasks.spawn(Arc::clone(&scrubber).run_set(set));
+        }
+        for pool in store.pool_ids() {
             tasks.spawn(rebuild::run(
                 Arc::clone(&runner),
                 Arc::clone(&store),
                 Arc::clone(&stats),
-                set,
+                pool,
                 rebuilt_tx.clone(),
             ));
         }
@@ -451,8 +453,8 @@ mod tests {
         sleep_secs(10).await;
         assert!(maintenance.stats().heal_scans() > before);
         let pos = store::VerifiedDrive {
-            set: 0,
-            drive_index: 1,
+            pool: 0,
+            drive: 1,
             membership_epoch: Epoch::default(),
         };
         assert_eq!(store.healer().verified_drives(), [pos]);

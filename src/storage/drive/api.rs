@@ -55,6 +55,13 @@ pub enum Error {
     Io(std::io::ErrorKind),
 }
 
+impl Error {
+    /// Returns whether the device failed to read the data. Unlike other damage, this may pass.
+    pub fn is_unreadable(&self) -> bool {
+        *self == crate::os_error::UNREADABLE
+    }
+}
+
 /// The boxed future that drive operations return.
 pub type DriveFuture<T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send>>;
 
@@ -256,6 +263,9 @@ pub struct RecordsRequest {
     pub selector: VersionSelector,
     /// Which of their inline frames to return.
     pub frames: InlineFrames,
+    /// The sender's membership index for the slot. The drive's node rejects the request if it knows
+    /// a higher one (commit rule 12, moves).
+    pub membership: Epoch,
 }
 
 /// One drive's copy of a record.
@@ -303,9 +313,10 @@ pub struct WatermarkUpdate {
     pub watermarks: Vec<CommitWatermark>,
     /// Per slot, the epoch below which a heal scan found every record committed and on all drives.
     pub floors: Vec<(Slot, Epoch)>,
-    /// The `(drive index, log position)` that each of the set's other drives has acknowledged.
-    /// Stored in the next batch header, so that a rolled-back drive can be detected.
-    pub peer_positions: Vec<(u8, u64)>,
+    /// The `(drive number, log position)` that other drives of the pool have acknowledged. Stored in
+    /// the next batch header, so that a rolled-back drive can be detected. Of two numbers that are
+    /// equal modulo 16, a drive may keep only the later.
+    pub peer_positions: Vec<(u16, u64)>,
 }
 
 /// A request to remove records permanently: collected tombstones and the records they hide, void
@@ -342,6 +353,9 @@ pub struct Scan {
     /// Soft limit on the page size, which never splits a key. A page may be shorter, or even
     /// empty, before the scan ends.
     pub max_records: usize,
+    /// The sender's membership index for the pool. The drive's node rejects the request if it knows
+    /// a higher one (commit rule 12, moves).
+    pub membership: Epoch,
 }
 
 /// One record in a [`ScanPage`].
@@ -509,6 +523,6 @@ pub trait Drive: Send + Sync {
     /// Returns the metadata KV entries whose key starts with `prefix`, in key order.
     fn meta_scan(&self, prefix: Bytes) -> DriveFuture<Vec<(Bytes, Bytes)>>;
     /// Returns the log position of the last durable batch, and the highest position that this drive
-    /// has stored for each peer, by drive index.
-    fn log_positions(&self) -> (u64, Vec<(u8, u64)>);
+    /// has stored for each peer, by drive number.
+    fn log_positions(&self) -> (u64, Vec<(u16, u64)>);
 }

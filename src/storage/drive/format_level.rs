@@ -10,9 +10,9 @@ pub struct FormatLevel(pub u8);
 
 impl FormatLevel {
     /// The lowest level that this release can read. Only development builds wrote lower ones.
-    pub const BASELINE: Self = Self(8);
+    pub const BASELINE: Self = Self(9);
     /// The highest level that this release can read and write.
-    pub const NEWEST: Self = Self(8);
+    pub const NEWEST: Self = Self(9);
 }
 
 impl Default for FormatLevel {

@@ -3,8 +3,9 @@
 
 use std::collections::BTreeMap;
 
-use types::{RecordHeader, RecordKind, SequenceNumber, Slot};
+use types::{RecordHeader, RecordKind, SequenceNumber, Slot, SlotMask};
 
+use crate::api::{CommitWatermark, WatermarkUpdate};
 use crate::record_key::{KeySpace, RecordKey};
 
 /// A sequence number for each of some slots, up to which the records need no heal scan.
@@ -16,6 +17,14 @@ use crate::record_key::{KeySpace, RecordKey};
 pub struct HealWatermarks(BTreeMap<Slot, SequenceNumber>);
 
 impl HealWatermarks {
+    /// Returns watermarks with which a scan returns all records of `slots`.
+    pub fn covering_nothing(slots: SlotMask) -> Self {
+        slots
+            .iter()
+            .map(|slot| (slot, SequenceNumber::ZERO))
+            .collect()
+    }
+
     /// Returns the watermark of a slot, if it has one.
     pub fn get(&self, slot: Slot) -> Option<SequenceNumber> {
         self.0.get(&slot).copied()
@@ -42,6 +51,23 @@ impl HealWatermarks {
 impl FromIterator<(Slot, SequenceNumber)> for HealWatermarks {
     fn from_iter<I: IntoIterator<Item = (Slot, SequenceNumber)>>(marks: I) -> Self {
         Self(marks.into_iter().collect())
+    }
+}
+
+/// Collects heal watermarks into the update that gives them to another drive.
+impl FromIterator<(Slot, SequenceNumber)> for WatermarkUpdate {
+    fn from_iter<I: IntoIterator<Item = (Slot, SequenceNumber)>>(marks: I) -> Self {
+        let mut update = Self::default();
+        for (slot, SequenceNumber { epoch, sequence }) in marks {
+            update.floors.push((slot, epoch));
+            update.watermarks.push(CommitWatermark {
+                slot,
+                epoch,
+                committed: sequence,
+                complete: sequence,
+            });
+        }
+        update
     }
 }
 

@@ -537,7 +537,7 @@ impl Drive for MemoryDrive {
         })
     }
 
-    fn log_positions(&self) -> (u64, Vec<(u8, u64)>) {
+    fn log_positions(&self) -> (u64, Vec<(u16, u64)>) {
         self.state.lock().disk.log_positions()
     }
 }

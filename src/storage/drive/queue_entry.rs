@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use types::{SequenceNumber, Slot, Timestamp};
+use types::{Epoch, SequenceNumber, Slot, Timestamp};
 
 use crate::api::Fence;
 
@@ -213,6 +213,9 @@ pub struct QueueRead {
     pub changes: Vec<ChangeId>,
     /// If set, only the entries of this target are returned.
     pub target: Option<u64>,
+    /// The sender's membership index for the slots. The drive's node rejects the request if it knows
+    /// a higher one (commit rule 12, moves).
+    pub membership: Epoch,
 }
 
 impl QueueRead {

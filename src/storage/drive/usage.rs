@@ -6,13 +6,17 @@ use std::ops::AddAssign;
 use std::time::Duration;
 
 use types::{
-    BucketId, QuotaCharge, RecordHeader, RecordKind, SequenceNumber, VersionId, sort_versions,
+    BucketId, DataLocation, QuotaCharge, RecordHeader, RecordKind, SequenceNumber, VersionId,
+    sort_versions,
 };
 
 use crate::distribution::ObjectDistribution;
 use crate::record_key::KeySpace;
 
-/// The usage of one bucket in one erasure set, or a sum over several sets.
+/// The typical length of a record's index entry, in bytes.
+const INDEX_ENTRY_LEN: u64 = 180;
+
+/// The usage of one bucket in one or more slots.
 ///
 /// Values are ordered by `bytes` first.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -32,7 +36,7 @@ pub struct UsageCounters {
     /// Objects by size, and keys by number of versions.
     pub distribution: ObjectDistribution,
     /// Object versions by their number of parity shards. No setting exceeds a parity of 8, so
-    /// versions with that much are not counted.
+    /// versions with that much are not counted. Nor are empty ones.
     pub parities: [u64; 8],
     /// Bytes charged for versions, delete markers and open uploads in addition to `bytes`.
     pub overhead_bytes: u64,
@@ -40,7 +44,7 @@ pub struct UsageCounters {
     pub charged_objects: u64,
 }
 
-/// The usage of a range of buckets, according to the records on one drive.
+/// The usage of a range of buckets in a set of slots, according to the records on one drive.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct DriveUsage {
     /// The counters of the buckets that are not empty.
@@ -77,6 +81,28 @@ impl UsageCounters {
         }
     }
 
+    /// Appends a bitmap of the nonzero counters, then their values.
+    pub(crate) fn encode(mut self, bytes: &mut Vec<u8>) {
+        let fields = self.fields_mut().enumerate();
+        let bitmap = fields.map(|(bit, field)| u64::from(*field != 0) << bit);
+        write_varint(bytes, bitmap.sum());
+        for field in self.fields_mut().filter(|field| **field != 0) {
+            write_varint(bytes, *field);
+        }
+    }
+
+    /// Reverses [`Self::encode`], and advances `bytes`. Counters that they lack are zero.
+    pub(crate) fn decode(bytes: &mut &[u8]) -> Self {
+        let bitmap = read_varint(bytes);
+        let mut counters = Self::default();
+        for (bit, field) in counters.fields_mut().enumerate() {
+            if bitmap & (1 << bit) != 0 {
+                *field = read_varint(bytes);
+            }
+        }
+        counters
+    }
+
     /// Returns whether all counters are zero.
     pub(crate) fn is_zero(&self) -> bool {
         *self == Self::default()
@@ -89,6 +115,36 @@ impl AddAssign for UsageCounters {
     }
 }
 
+/// Appends `number` in LEB128.
+fn write_varint(bytes: &mut Vec<u8>, mut number: u64) {
+    while number >= 0x80 {
+        bytes.push(number.to_le_bytes()[0] | 0x80);
+        number >>= 7;
+    }
+    bytes.push(number.to_le_bytes()[0]);
+}
+
+fn read_varint(bytes: &mut &[u8]) -> u64 {
+    let mut number = 0;
+    for shift in (0..u64::BITS).step_by(7) {
+        let byte = bytes.split_off_first().copied().unwrap_or(0);
+        number |= u64::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            break;
+        }
+    }
+    number
+}
+
+/// Estimates the bytes that a record and its shards take on one drive.
+fn estimate_stored_bytes(header: &RecordHeader, record_len: u32) -> u64 {
+    let shard_len = match header.location {
+        DataLocation::None => 0,
+        _ => header.size.div_ceil(header.geometry.data() as u64),
+    };
+    shard_len.saturating_add(u64::from(record_len) + INDEX_ENTRY_LEN)
+}
+
 /// Computes the usage of one record key from its records, which are added in index order.
 ///
 /// Only the newest record of each version counts, whether or not it is marked committed. Dropping
@@ -96,6 +152,7 @@ impl AddAssign for UsageCounters {
 #[derive(Default)]
 pub(crate) struct KeyUsage {
     counters: UsageCounters,
+    stored_bytes: u64,
     /// The last version seen, other than the null version.
     last_version: Option<SequenceNumber>,
     /// The newest record of the null version, whose records are not adjacent, and its length.
@@ -126,12 +183,14 @@ impl KeyUsage {
                 self.counters.versions += has_id;
                 self.counters.bytes = self.counters.bytes.wrapping_add(header.size);
                 if let Some(count) = self.counters.parities.get_mut(header.geometry.parity()) {
-                    *count += 1;
+                    *count += u64::from(header.size > 0);
                 }
             }
             RecordKind::DeleteMarker => self.counters.delete_markers += 1,
             RecordKind::Tombstone => return,
         }
+        let stored_bytes = estimate_stored_bytes(header, record_len);
+        self.stored_bytes = self.stored_bytes.wrapping_add(stored_bytes);
         let charge = QuotaCharge::for_record(header.size, record_len.into());
         self.counters.overhead_bytes += charge.bytes - header.size;
         self.counters.charged_objects += charge.objects;
@@ -151,8 +210,8 @@ impl KeyUsage {
         self.version_count >= last_range && self.current.is_some() && self.null.is_none()
     }
 
-    /// Returns the usage of the key, which belongs to `space`.
-    pub(crate) fn finish(mut self, space: KeySpace) -> UsageCounters {
+    /// Returns the usage of the key, which belongs to `space`, and the bytes that the drive stores.
+    pub(crate) fn finish(mut self, space: KeySpace) -> (UsageCounters, u64) {
         if let Some((null, record_len)) = self.null {
             self.add_version(&null, record_len);
         }
@@ -164,7 +223,7 @@ impl KeyUsage {
         }
         let mut counters = UsageCounters::default();
         let Some(current) = self.current else {
-            return counters;
+            return (counters, 0);
         };
         match space {
             KeySpace::Uploads => {
@@ -184,6 +243,6 @@ impl KeyUsage {
                 }
             }
         }
-        counters
+        (counters, self.stored_bytes)
     }
 }

@@ -45,18 +45,7 @@ pub enum Error {
         /// The drive as expanded.
         drive: String,
     },
-    /// No set size from 2 to 16 fits.
-    #[error(
-        "{drives} drives of {argument:?} cannot be divided into equal erasure sets of 2 to \
-         16 drives: change the number of drives"
-    )]
-    NoSetSize {
-        /// The argument, or the list of arguments.
-        argument: String,
-        /// The number of drives that it expands to.
-        drives: usize,
-    },
-    /// The requested set size is out of range or does not divide the number of drives.
+    /// The requested set size is out of range or exceeds the number of drives.
     #[error("{drives} drives of {argument:?} cannot form sets of {set_drives} drives")]
     SetSize {
         /// The argument, or the list of arguments.

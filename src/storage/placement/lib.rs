@@ -36,7 +36,7 @@ pub use leases::{LeaseholderId, balance_leases};
 pub use locate::{Location, drive_of, locate, shard_on};
 pub use parity::{Parity, StorageClasses};
 pub use planner::{Capacity, Move, Plan, PlanError, PlanRequest, plan_layout};
-pub use pools::{Pool, parse_pools};
+pub use pools::{Pool, expand_drives, parse_pools};
 pub use rows::{DomainLevel, DomainLimits, DriveSpec, Row, Tolerance};
 pub use slot_pools::{PoolCapacity, assign_pools, plan_slot_moves, pool_weights};
 pub use strength::{PoolStrength, drives_per_node};

@@ -1,7 +1,7 @@
-//! Hashes an object key to its slot, erasure set and shard rotation.
+//! Hashes an object key to its slot and shard rotation.
 //!
-//! Slots are deployment-wide. The cluster state maps each slot to a pool, and the set is chosen
-//! within that pool.
+//! Slots are deployment-wide. The cluster state maps each slot to a pool, and to a row of that
+//! pool's drives.
 
 use types::{BucketId, DeploymentId, ObjectKey, Slot};
 
@@ -15,37 +15,21 @@ pub struct Location {
     pub slot: Slot,
     /// The offset between drive indices and shard indices; see [`shard_on`].
     pub rotation: u16,
-    /// The hash bits that select the erasure set.
-    set_hash: u64,
+
+    key_hash: u64,
 }
 
 impl Location {
-    /// Returns a location that selects the same slot and sets as the key with this
-    /// [`Self::key_hash`]. Its rotation is 0.
-    pub fn from_key_hash(slot: Slot, key_hash: u64) -> Self {
-        Self {
-            slot,
-            rotation: 0,
-            set_hash: key_hash,
-        }
-    }
-
     /// Returns 64 bits of the key's hash, which are independent of its slot.
     pub fn key_hash(&self) -> u64 {
-        self.set_hash
-    }
-
-    /// Returns the index of the key's erasure set in a pool that has `sets` sets.
-    pub fn set(&self, sets: usize) -> usize {
-        usize::try_from(self.set_hash % (sets.max(1) as u64))
-            .expect("the remainder is less than `sets`")
+        self.key_hash
     }
 }
 
 /// Computes a key's placement from one BLAKE3 hash of bucket and key.
 ///
 /// The hash is keyed with the deployment ID, so a client that does not know the ID cannot direct
-/// many keys to one drive. Slot, set and rotation use separate bytes and are therefore independent.
+/// many keys to one drive. Slot, key hash and rotation use separate bytes and are therefore independent.
 pub fn locate(deployment: DeploymentId, bucket: BucketId, key: &ObjectKey) -> Location {
     let mut hash_key = [0; 32];
     let (identity, domain) = hash_key.split_at_mut(16);
@@ -59,7 +43,7 @@ pub fn locate(deployment: DeploymentId, bucket: BucketId, key: &ObjectKey) -> Lo
     Location {
         slot: Slot::new(u16::from_be_bytes([s0, s1])),
         rotation: u16::from_be_bytes([r0, r1]),
-        set_hash: u64::from_be_bytes([t0, t1, t2, t3, t4, t5, t6, t7]),
+        key_hash: u64::from_be_bytes([t0, t1, t2, t3, t4, t5, t6, t7]),
     }
 }
 
@@ -95,10 +79,14 @@ mod tests {
             (7, 12, "photos/2026/ünï.jpg", 7, (642, 6, 8728)),
             (255, u64::MAX, "//", 1000, (2, 159, 53254)),
         ];
-        for (deployment, bucket, key, sets, expected) in table {
+        for (deployment, bucket, key, modulus, expected) in table {
             let found = find(deployment, bucket, key);
             assert_eq!(
-                (found.slot.number(), found.set(sets), found.rotation),
+                (
+                    found.slot.number(),
+                    found.key_hash() % modulus,
+                    found.rotation
+                ),
                 expected,
                 "{key}"
             );
@@ -108,21 +96,21 @@ mod tests {
     #[test]
     fn hash_depends_on_deployment_bucket_and_key() {
         let base = find(1, 1, "k");
-        assert_ne!(base.set_hash, find(2, 1, "k").set_hash);
-        assert_ne!(base.set_hash, find(1, 2, "k").set_hash);
-        assert_ne!(base.set_hash, find(1, 1, "l").set_hash);
+        assert_ne!(base.key_hash, find(2, 1, "k").key_hash);
+        assert_ne!(base.key_hash, find(1, 2, "k").key_hash);
+        assert_ne!(base.key_hash, find(1, 1, "l").key_hash);
     }
 
     #[test]
-    fn keys_spread_evenly_over_slots_sets_and_rotations() {
+    fn keys_spread_evenly_over_slots_hashes_and_rotations() {
         let keys = 102_400usize;
         let mut slots = vec![0usize; usize::from(Slot::COUNT)];
-        let mut sets = vec![0usize; 6];
+        let mut hashes = vec![0usize; 6];
         let mut shards = vec![0usize; 16];
         for number in 0..keys {
             let found = find(3, 9, &format!("log/{number}"));
             slots[found.slot.index()] += 1;
-            sets[found.set(6)] += 1;
+            hashes[(found.key_hash() % 6) as usize] += 1;
             shards[shard_on(found.rotation, 0, 16)] += 1;
         }
         // Five standard deviations of a binomial count, and six for the thousand slots.
@@ -133,7 +121,7 @@ mod tests {
                 .all(|count| (*count as f64 - mean).abs() < deviations * mean.sqrt())
         };
         assert!(even(&slots, 6.0));
-        assert!(even(&sets, 5.0));
+        assert!(even(&hashes, 5.0));
         assert!(even(&shards, 5.0));
     }
 

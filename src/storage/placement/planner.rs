@@ -27,6 +27,8 @@ pub struct PlanRequest<'a> {
     pub rows: &'a [Row],
     /// The bytes that each position of a slot stores.
     pub shard_bytes: &'a [u64],
+    /// Whether positions also move only to even out the fill of the drives.
+    pub balances: bool,
 }
 
 /// The change of one position.
@@ -99,7 +101,7 @@ pub fn plan_layout(request: &PlanRequest<'_>) -> Result<Plan, PlanError> {
     for slot in &slots {
         planner.fill(*slot)?;
     }
-    while planner.balance() {}
+    while request.balances && planner.balance() {}
 
     let mut rows = request.rows.to_vec();
     let mut moves = Vec::new();

@@ -9,12 +9,12 @@ use crate::error::Error;
 /// The set sizes to choose from.
 const SET_DRIVES: RangeInclusive<usize> = 2..=16;
 
-/// Drives that were added together, divided into erasure sets of equal size.
+/// Drives that were added together, divided into sets.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Pool {
     /// The command-line arguments that define the pool, separated by spaces.
     pub arguments: String,
-    /// The drives of each set, in order. Never empty, and all sets have the same size.
+    /// The drives of each set, in order. Never empty. Only the last set may be smaller.
     pub sets: Vec<Vec<String>>,
 }
 
@@ -33,7 +33,7 @@ impl Pool {
 /// # Errors
 ///
 /// Fails if an argument is empty or malformed, a plain path follows a pattern, a drive appears
-/// twice, or the drives cannot be divided into sets.
+/// twice, or `set_drives` is out of range.
 pub fn parse_pools(arguments: &[String], set_drives: Option<usize>) -> Result<Vec<Pool>, Error> {
     if arguments.is_empty() {
         return Err(Error::NoDrives);
@@ -70,6 +70,20 @@ pub fn parse_pools(arguments: &[String], set_drives: Option<usize>) -> Result<Ve
     Ok(pools)
 }
 
+/// Returns the drives that `arguments` name, with all ellipses expanded.
+///
+/// # Errors
+///
+/// Fails if an argument is empty or malformed.
+pub fn expand_drives(arguments: &[String]) -> Result<Vec<String>, Error> {
+    let mut drives = Vec::new();
+    for argument in arguments.chunks(1) {
+        let pools = parse_pools(argument, None)?.into_iter();
+        drives.extend(pools.flat_map(|pool| pool.sets).flatten());
+    }
+    Ok(drives)
+}
+
 fn pool_from_pattern(argument: &str, set_drives: Option<usize>) -> Result<Pool, Error> {
     let pattern = Pattern::parse(argument)?;
     let size = choose_set_size(
@@ -95,7 +109,8 @@ fn split_into_sets(arguments: String, drives: &[String], set_drives: usize) -> P
 /// Validates the `requested` set size, or chooses the largest one that divides `drives`.
 ///
 /// A chosen size is also a multiple or divisor of the leftmost range's length, so that all hosts of
-/// a set contribute equally many drives. A single drive forms a set of one.
+/// a set contribute equally many drives. A single drive forms a set of one. If there is no such
+/// size, the largest is chosen, and the last set is partial.
 fn choose_set_size(
     argument: &str,
     drives: usize,
@@ -104,7 +119,7 @@ fn choose_set_size(
 ) -> Result<usize, Error> {
     if let Some(requested) = requested {
         let single_drive = requested == 1 && drives == 1;
-        if single_drive || (SET_DRIVES.contains(&requested) && drives.is_multiple_of(requested)) {
+        if single_drive || (SET_DRIVES.contains(&requested) && requested <= drives) {
             return Ok(requested);
         }
         let argument = argument.to_owned();
@@ -122,14 +137,8 @@ fn choose_set_size(
         Some(hosts) if hosts > *size => hosts.is_multiple_of(*size),
         Some(hosts) => size.is_multiple_of(hosts),
     };
-    SET_DRIVES
-        .rev()
-        .filter(|size| drives.is_multiple_of(*size))
-        .find(symmetric)
-        .ok_or_else(|| Error::NoSetSize {
-            argument: argument.to_owned(),
-            drives,
-        })
+    let mut divisors = SET_DRIVES.rev().filter(|size| drives.is_multiple_of(*size));
+    Ok(divisors.find(symmetric).unwrap_or(*SET_DRIVES.end()))
 }
 
 #[cfg(test)]
@@ -158,19 +167,9 @@ mod tests {
             ("/a /b /a", None, "drive \"/a\" is named twice"),
             ("/a{1...4} /a{4...7}", None, "drive \"/a4\" is named twice"),
             (
-                "/d{1...17}",
-                None,
-                "17 drives of \"/d{1...17}\" cannot be divided into equal erasure sets of 2 to 16 drives: change the number of drives",
-            ),
-            (
-                "h{1...17}/d{1...52}",
-                None,
-                "884 drives of \"h{1...17}/d{1...52}\" cannot be divided into equal erasure sets of 2 to 16 drives: change the number of drives",
-            ),
-            (
                 "/d{1...8}",
-                Some(3),
-                "8 drives of \"/d{1...8}\" cannot form sets of 3 drives",
+                Some(9),
+                "8 drives of \"/d{1...8}\" cannot form sets of 9 drives",
             ),
             (
                 "/d{1...32}",
@@ -216,6 +215,8 @@ mod tests {
         // (arguments, sets, drives per set)
         let table = [
             ("/d{1...27}", 3, 9),
+            ("/d{1...17}", 2, 16),
+            ("h{1...17}/d{1...52}", 56, 16),
             ("/d{1...24}", 2, 12),
             ("h{1...3}/d{1...180}", 36, 15),
             ("h{1...2}/d{1...180}", 30, 12),
@@ -251,6 +252,7 @@ mod tests {
             "an explicit size need not match the host count"
         );
         assert_eq!(shape("/d", Some(1)), [(1, 1)]);
+        assert_eq!(shape("/d{1...8}", Some(3)), [(3, 3)]);
     }
 
     #[test]

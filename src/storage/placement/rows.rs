@@ -76,6 +76,24 @@ impl DomainLimits {
         Some(limits)
     }
 
+    /// Returns limits that `rows` satisfy, raised as far as their fault tolerance allows.
+    ///
+    /// # Panics
+    ///
+    /// If a row refers to a drive that is not in `drives`.
+    pub fn preserving(geometry: Geometry, drives: &[DriveSpec], rows: &[Row]) -> Self {
+        Self(DomainLevel::ALL.map(|level| {
+            let counts = rows
+                .iter()
+                .flat_map(|row| count_by_domain(drives, row, level));
+            let tolerance = Tolerance::of_rows(geometry, drives, rows, level);
+            let for_reads = geometry.parity().checked_div(tolerance.reads);
+            let for_writes = tolerated_for_writes(geometry).checked_div(tolerance.writes);
+            let raised = for_reads.into_iter().chain(for_writes).min();
+            counts.chain(raised).max().unwrap_or(1)
+        }))
+    }
+
     /// Returns whether a row of `width` active drives exists. Domains are nested, so any valid
     /// partial row can then be completed.
     fn can_fill(self, width: usize, drives: &[DriveSpec]) -> bool {
@@ -117,6 +135,15 @@ impl DomainLimits {
     }
 }
 
+/// Returns how many positions of a row each of its domains holds.
+fn count_by_domain(drives: &[DriveSpec], row: &Row, level: DomainLevel) -> Vec<usize> {
+    let mut counts = BTreeMap::<u32, usize>::new();
+    for drive in row.iter().flatten() {
+        *counts.entry(drives[*drive].domain(level)).or_default() += 1;
+    }
+    counts.into_values().collect()
+}
+
 fn tolerated_for_writes(geometry: Geometry) -> usize {
     let beyond_quorum = geometry.drives() - geometry.write_quorum_min();
     geometry.parity().min(beyond_quorum)
@@ -144,11 +171,7 @@ impl Tolerance {
         level: DomainLevel,
     ) -> Self {
         let domains_within = |spare: usize, row: &Row| {
-            let mut counts = BTreeMap::<u32, usize>::new();
-            for drive in row.iter().flatten() {
-                *counts.entry(drives[*drive].domain(level)).or_default() += 1;
-            }
-            let mut counts = Vec::from_iter(counts.into_values());
+            let mut counts = count_by_domain(drives, row, level);
             counts.sort_unstable();
             let mut failed = row.iter().filter(|drive| drive.is_none()).count();
             let fitting = counts.into_iter().rev().take_while(|count| {

@@ -355,20 +355,19 @@ pub fn decode_record_id(id: proto::RecordId) -> Option<(SequenceNumber, Sequence
     Some((id.created_seq?.into(), id.seq?.into()))
 }
 
-/// Encodes pairs of drive index and log position.
-pub fn encode_peers(peers: &[(u8, u64)]) -> Vec<proto::PeerLogPosition> {
-    let peer = |(drive_index, position): &(u8, u64)| proto::PeerLogPosition {
-        drive_index: (*drive_index).into(),
+/// Encodes pairs of drive number and log position.
+pub fn encode_peers(peers: &[(u16, u64)]) -> Vec<proto::PeerLogPosition> {
+    let peer = |(drive, position): &(u16, u64)| proto::PeerLogPosition {
+        drive: (*drive).into(),
         log_position: *position,
     };
     peers.iter().map(peer).collect()
 }
 
-/// Decodes pairs of drive index and log position, and skips invalid ones.
-pub fn decode_peers(peers: &[proto::PeerLogPosition]) -> Vec<(u8, u64)> {
-    let peer = |peer: &proto::PeerLogPosition| {
-        Some((u8::try_from(peer.drive_index).ok()?, peer.log_position))
-    };
+/// Decodes pairs of drive number and log position, and skips invalid ones.
+pub fn decode_peers(peers: &[proto::PeerLogPosition]) -> Vec<(u16, u64)> {
+    let peer =
+        |peer: &proto::PeerLogPosition| Some((u16::try_from(peer.drive).ok()?, peer.log_position));
     peers.iter().filter_map(peer).collect()
 }
 

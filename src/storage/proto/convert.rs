@@ -14,7 +14,7 @@ use drive::{
 use quorum::DriveMask;
 use types::{
     BucketId, DataLocation, Epoch, Etag, Foreign, ForeignOrigin, NanoTimestamp, RecordHeader,
-    RecordKind, SequenceNumber, Slot, StorageClass, Timestamp, VersionId,
+    RecordKind, SequenceNumber, Slot, SlotMask, StorageClass, Timestamp, VersionId,
 };
 
 use crate::{self as proto, bootstrap, codec};
@@ -310,4 +310,10 @@ where
     fn from_proto(proposal: bootstrap::Proposal) -> Option<Self> {
         B::from_proto(proposal.ballot?).zip(D::from_proto(proposal.decision?))
     }
+}
+
+convert! {
+    SlotMask, Bytes,
+    |slots| slots.to_bytes().to_vec().into(),
+    |bytes| bytes[..].try_into().ok().map(Self::from_bytes)
 }

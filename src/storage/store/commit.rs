@@ -14,7 +14,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use drive::{Commit, CommitAck, Record, RecordKey, WatermarkUpdate};
+use drive::{Commit, CommitAck, Record, RecordKey};
 use futures_util::Stream;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
@@ -34,6 +34,8 @@ use crate::record::version_mac::attach_mac;
 use crate::set::ErasureSet;
 use crate::set::key_locks::KeyGuard;
 use crate::set::leaseholder::Lease;
+use crate::set::pool::Pool;
+use crate::set::position::Position;
 use crate::set::write_set::STALL_TIMEOUT;
 use crate::shards::inline::KeyRef;
 
@@ -312,7 +314,7 @@ impl PendingCommit {
     }
 
     fn any_drive_full(&self) -> bool {
-        let full = |drive: &Arc<dyn drive::Drive>| drive.status() == drive::Status::Full;
+        let full = |drive: &Position| drive.status() == drive::Status::Full;
         self.set.drives.iter().any(full)
     }
 
@@ -399,7 +401,8 @@ impl PendingCommit {
 
     fn on_ack(&mut self, drive_index: usize, ack: CommitAck) {
         self.tally.add_ack(drive_index);
-        self.set.record_log_position(drive_index, ack.position);
+        self.set
+            .record_log_position(drive_index, self.lease.fence.epoch, ack.position);
     }
 
     fn on_error(&mut self, drive_index: usize, error: &drive::Error) {
@@ -445,6 +448,8 @@ impl PendingCommit {
                 self.set.leaseholder.mark_fully_replicated(slot, seq);
             }
             self.track_replication();
+            self.set
+                .track_extra_parity(&self.payload.record_key, &self.payload.record);
             self.guard = None;
         }
     }
@@ -504,6 +509,8 @@ impl PendingCommit {
         // Check the lease locally, because the drives to retry may be unable to report a newer
         // fence.
         if self.set.leaseholder.lease(self.lease.fence.slot) != Ok(self.lease) {
+            // A move may raise the fence during every delay, so the next repair must not wait.
+            self.failed_before = None;
             self.fenced = true;
             return;
         }
@@ -597,14 +604,14 @@ impl PendingCommit {
             }
         }
         // Excluded drives still receive every record, which shows whether they have recovered.
-        let excluded = self.set.exclusions.current();
+        let excluded = self.set.excluded_drives();
         if !excluded.is_empty()
             && timeout(STALL_TIMEOUT, self.drain_responses())
                 .await
                 .is_err()
         {
             let stalled = excluded.intersection(self.responses.pending());
-            self.set.exclusions.extend(stalled);
+            self.set.extend_exclusions(stalled);
         }
         self.drain_responses().await;
         self.close();
@@ -728,30 +735,22 @@ impl Future for BackgroundCommitter {
     }
 }
 
-/// Sends commit watermarks and samples drive status periodically, until the set is dropped.
-pub(crate) async fn run_watermark_loop(set: std::sync::Weak<ErasureSet>) {
+/// Sends commit watermarks and samples drive status periodically, until the pool is dropped.
+pub(crate) async fn run_watermark_loop(pool: std::sync::Weak<Pool>) {
     let mut ticks = tokio::time::interval(WATERMARK_INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let Some(set) = set.upgrade() else { return };
-        send_watermarks(&set);
-        set.presumption_delay.observe(set.has_majority());
+        let Some(pool) = pool.upgrade() else { return };
+        send_watermarks(&pool);
+        pool.observe_majorities();
     }
 }
 
 /// Sends the commit watermarks that have advanced since the last call to all drives.
-pub(crate) fn send_watermarks(set: &ErasureSet) {
-    let watermarks = set.leaseholder.take_watermarks();
-    if watermarks.is_empty() {
-        return;
-    }
-    let settles = WatermarkUpdate {
-        watermarks,
-        floors: Vec::new(),
-        peer_positions: set.log_positions(),
-    };
-    for drive in &set.drives {
-        drive.mark_committed(settles.clone());
+pub(crate) fn send_watermarks(pool: &Pool) {
+    let watermarks = pool.leaseholder.take_watermarks();
+    if !watermarks.is_empty() {
+        pool.send_marks(&watermarks, &[]);
     }
 }

@@ -47,7 +47,10 @@ pub struct Counters {
     tombstones: AtomicU64,
     renewal_requests: AtomicU64,
     reencoded: AtomicU64,
+    parity_changes: AtomicU64,
     moved: AtomicU64,
+    moved_records: AtomicU64,
+    moved_shard_bytes: AtomicU64,
     presumed_listings: AtomicU64,
     damage_changes: AtomicU64,
     lock_denials: AtomicU64,
@@ -75,6 +78,25 @@ impl Counters {
     /// Versions that were read and written again because their write lost a required drive.
     pub fn reencoded_versions(&self) -> u64 {
         self.reencoded.load(Ordering::Relaxed)
+    }
+
+    /// Stored versions that this process has given another parity in the background.
+    pub fn parity_changes(&self) -> u64 {
+        self.parity_changes.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn count_parity_change(&self) {
+        self.parity_changes.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Records that were copied from this node's drives because their position moves.
+    pub fn moved_records(&self) -> u64 {
+        self.moved_records.load(Ordering::Relaxed)
+    }
+
+    /// The bytes of their shards.
+    pub fn moved_shard_bytes(&self) -> u64 {
+        self.moved_shard_bytes.load(Ordering::Relaxed)
     }
 
     /// Tombstones that this process has committed.
@@ -159,6 +181,11 @@ impl Counters {
 
     pub(crate) fn count_bad_shard(&self) {
         self.bad_shards.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn count_moved_record(&self, bytes: u64) {
+        self.moved_records.fetch_add(1, Ordering::Relaxed);
+        self.moved_shard_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
     pub(crate) fn count_reencoded(&self) {

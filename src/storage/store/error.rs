@@ -150,6 +150,9 @@ pub enum Cause {
     /// Relocating now would drop some of the remaining shards of a lost version.
     #[error("cannot move an unrecoverable version until all drives of its new set accept writes")]
     RelocationNeedsAllDrives,
+    /// A version cannot be re-encoded safely now.
+    #[error("cannot change the parity until all drives are healthy and have the whole version")]
+    ParityChangeDeferred,
     /// The node's command line lacks a pool that owns slots.
     #[error("this node was started without a pool that is in use")]
     PoolNotConfigured,

@@ -39,11 +39,8 @@ impl<'a> Healer<'a> {
                 complete: true,
                 ..ScanStats::default()
             };
-            let used = self.store.pools.sets_in_use(&self.store.sets);
-            for mut scrub in used
-                .iter()
-                .filter_map(|set| self.scrub(set.global_id, None))
-            {
+            let used = self.store.used_partition_ids();
+            for mut scrub in used.iter().filter_map(|id| self.scrub(*id, None)) {
                 while scrub.step().await {}
                 let stats = scrub.stats();
                 total.keys += stats.keys;
@@ -61,16 +58,16 @@ impl<'a> Healer<'a> {
         })
     }
 
-    /// Runs one round of a new rebuild in each set, and returns the drives that it completed.
+    /// Runs one round of a new rebuild in each pool, and returns the drives that it completed.
     pub fn rebuild_all(self) -> BoxFuture<'a, Vec<VerifiedDrive>> {
         Box::pin(async move {
             self.store
-                .sets
+                .pools
                 .iter()
-                .for_each(|set| set.rebuilt.lock().clear());
-            let sets = self.store.set_ids().into_iter();
-            let sets = sets.filter(|set| self.needs_rebuild(*set));
-            for mut rebuild in sets.filter_map(|set| self.rebuild(set, None)) {
+                .for_each(|pool| pool.rebuilt.lock().clear());
+            let pools = self.store.pool_ids().into_iter();
+            let pools = pools.filter(|pool| self.needs_rebuild(*pool));
+            for mut rebuild in pools.filter_map(|pool| self.rebuild(pool, None)) {
                 while rebuild.step().await == RebuildStep::Continue {}
             }
             self.verified_drives()

@@ -527,6 +527,7 @@ impl HealTarget<'_> {
             record_key: Arc::clone(&self.key_ref.record_key),
             selector: *selector,
             frames: InlineFrames::All,
+            membership: types::Epoch::default(),
         };
         let roles: Vec<_> = (0..set.len())
             .map(|drive_index| set.quorum_role(drive_index))

@@ -27,9 +27,11 @@
 //! |---|---|
 //! | `store` | [`Store`], [`Multipart`], [`Healer`], [`Relocator`], [`Expirer`], [`Queue`]; routing |
 //! | `relocation` | Ownership and relocation of a key that has two sets |
+//! | `transfer` | Copying and deleting the data of a position that moves |
 //! | `heal` | Repair of a key, heal scans and damage resolution |
 //! | `queue` | Loading, delivery, repair and relocation of queue entries |
-//! | `pools` | The pool of each slot, and the sets of each pool |
+//! | `pools` | The pool of each slot |
+//! | `parity` | Re-encoding of a stored version with another parity |
 //! | `expiry` | Lifecycle rules, applied to one key |
 //! | `metadata_update` | Tag, lock and envelope changes of versions and uploads |
 //! | `multipart` | Uploads and their parts within a set |
@@ -37,7 +39,7 @@
 //! | `object` | Lookup, put, delete, object lock and foreign versions within a set |
 //! | `commit` | Quorum commits and recovery reads |
 //! | `shards` | Staging and reading of shards |
-//! | `set` | The drives, leases, locks and queues of an erasure set; the queue backlog |
+//! | `set` | The rows, drives, leases, locks and queues of a pool; the queue backlog |
 //! | `counters` | Metrics |
 //! | `protocol` | Parameters, results and forwarded messages |
 //! | `record`, `encoding` | Record metadata and location; erasure coding and digests |
@@ -81,6 +83,7 @@ mod list;
 mod metadata_update;
 mod multipart;
 mod object;
+mod parity;
 mod pools;
 mod protocol;
 mod queue;
@@ -89,6 +92,7 @@ mod relocation;
 mod set;
 mod shards;
 mod store;
+mod transfer;
 
 pub use counters::{Counters, HealEvent, HealObserver, LifecycleStats};
 pub use drive::InlineFrames;
@@ -105,6 +109,7 @@ pub use protocol::foreign::{ForeignMetadata, ForeignRemoval, ForeignVersion};
 pub use protocol::heal::{
     DamageKind, DamagedVersion, HealDepth, KeyHealReport, Resolution, VerifiedDrive,
 };
+pub use protocol::parity::ParityLimits;
 pub use protocol::preconditions::{EtagPattern, Preconditions};
 pub use protocol::queue::{
     BacklogLimit, Change, ChangeKind, ChangeOrigin, CurrentVersion, DeliveryLimits,
@@ -134,7 +139,11 @@ pub use store::drives::DriveInspection;
 pub use store::expirer::{DueAction, DueKey, Expirer, ExpiryPage, ExpiryScan, ScanPosition};
 pub use store::forward::IncomingRequest;
 pub use store::healer::Healer;
+pub use store::mover::Mover;
 pub use store::multipart::Multipart;
 pub use store::multipart::listing::{AbortedPage, ListedUpload, UploadsPage, UploadsRequest};
 pub use store::queue::Queue;
+pub use store::reencoder::{ParityCandidate, ParityPage, Reencoder};
 pub use store::relocator::{RelocationPass, RelocationPassStats, Relocator};
+pub use transfer::purge::Purge;
+pub use transfer::{Route, Transfer, TransferKind};

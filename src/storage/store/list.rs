@@ -15,9 +15,10 @@ use quorum::ListDecision;
 use types::{BucketId, ObjectKey, RecordHeader, Slot, VersionId};
 
 use crate::error::Error;
-use crate::list::scan::SetScan;
+use crate::list::scan::QuorumScan;
 use crate::object::history::Excerpt;
-use crate::pools::PoolMap;
+use crate::set::pool::{Pool, PoolPart};
+
 use crate::record::location::KeyLocation;
 use crate::set::ErasureSet;
 
@@ -153,6 +154,7 @@ fn build_scan(request: &ListRequest, list_start: ListStart, selector: VersionSel
         delimiter,
         selector,
         max_records: request.max_entries + 1,
+        membership: types::Epoch::default(),
     }
 }
 
@@ -179,9 +181,9 @@ impl<T> MergeItem<T> {
     }
 }
 
-/// The ordered listing of one set.
-struct SetListing<V: ListView> {
-    scan: SetScan,
+/// The ordered listing of one pool.
+struct PoolListing<V: ListView> {
+    scan: QuorumScan,
     locator: KeyLocator,
     list_start: ListStart,
     peeked: Option<MergeItem<V::Item>>,
@@ -194,32 +196,30 @@ struct SetListing<V: ListView> {
 #[derive(Clone)]
 pub(crate) struct KeyLocator {
     pub(crate) slot_of: Arc<dyn Fn(&ObjectKey) -> Slot + Send + Sync>,
-    /// Returns the source and target sets of a relocating key. `None` if no slot is relocating.
+    /// Returns the source and target pools of a relocating key. `None` if no slot is relocating.
     pub(crate) relocation_sets: Option<Arc<RelocationSetsFn>>,
-    /// Determines each set's share of a page.
-    pub(crate) pools: PoolMap,
 }
 
-pub(crate) type RelocationSetsFn = dyn Fn(&ObjectKey) -> Option<[Arc<ErasureSet>; 2]> + Send + Sync;
+pub(crate) type RelocationSetsFn = dyn Fn(&ObjectKey) -> Option<[Arc<Pool>; 2]> + Send + Sync;
 
-impl<V: ListView> SetListing<V> {
+impl<V: ListView> PoolListing<V> {
     async fn start(
-        set: &Arc<ErasureSet>,
-        divisor: usize,
+        part: &PoolPart,
+        listed_slots: usize,
         locator: KeyLocator,
         request: &ListRequest,
         list_start: ListStart,
     ) -> Result<Self, Error> {
         let selector = match V::SELECTOR {
             VersionSelector::All => {
-                VersionSelector::Headers(Window::first(set.services.history_window_len))
+                VersionSelector::Headers(Window::first(part.pool.services.history_window_len))
             }
             selector => selector,
         };
         let scan = build_scan(request, list_start, selector);
         let is_grouped = |key: &str| common_prefix(request, key).is_some();
         let mut listing = Self {
-            scan: SetScan::start_share(set, scan, divisor, is_grouped).await?,
+            scan: QuorumScan::start_share(part, scan, listed_slots, is_grouped).await?,
             locator,
             list_start,
             peeked: None,
@@ -229,7 +229,7 @@ impl<V: ListView> SetListing<V> {
         Ok(listing)
     }
 
-    /// Loads the set's next entry into `peeked`.
+    /// Loads the pool's next entry into `peeked`.
     async fn advance(&mut self, request: &ListRequest) -> Result<(), Error> {
         self.peeked = None;
         while let Some(entry) = self.scan.next::<V>().await? {
@@ -238,7 +238,7 @@ impl<V: ListView> SetListing<V> {
                 ListDecision::Omit => None,
                 ListDecision::Undecided => {
                     let excerpt = entry.is_long.then(|| self.excerpt(request, &entry.key));
-                    self.read_key(&self.scan.set, request, &entry.key, excerpt)
+                    self.read_key(&self.scan.part.pool, request, &entry.key, excerpt)
                         .await?
                 }
             };
@@ -252,13 +252,8 @@ impl<V: ListView> SetListing<V> {
             };
             match (item, common_prefix(request, &entry.key)) {
                 (None, None) => {}
-                (None, Some(_)) => {
-                    // Drives may have skipped what shares its prefix.
-                    let mut start =
-                        RecordKey::prefix(request.bucket, KeySpace::Objects, &entry.key);
-                    start.push(1);
-                    self.scan.rewind(&start).await?;
-                }
+                // Drives may have skipped what shares its prefix.
+                (None, Some(_)) => self.scan.rewind(),
                 (Some(item), None) => {
                     self.peeked = Some(MergeItem::Key(entry.key, item));
                     return Ok(());
@@ -290,7 +285,7 @@ impl<V: ListView> SetListing<V> {
     /// Reads one key as GET would.
     async fn read_key(
         &self,
-        set: &Arc<ErasureSet>,
+        pool: &Arc<Pool>,
         request: &ListRequest,
         key: &str,
         excerpt: Option<Excerpt>,
@@ -299,7 +294,7 @@ impl<V: ListView> SetListing<V> {
         let record_key = Arc::new(RecordKey::object(request.bucket, &key));
         let slot = (self.locator.slot_of)(&key);
         V::read_key(
-            set,
+            &pool.set(slot),
             &KeyLocation::without_rotation(record_key, slot),
             excerpt,
         )
@@ -322,7 +317,7 @@ impl<V: ListView> SetListing<V> {
         let Some([source, target]) = relocation_sets(&ObjectKey::parse(key)?) else {
             return Ok(None);
         };
-        let in_source = if source.number == self.scan.set.number {
+        let in_source = if source.number == self.scan.part.pool.number {
             None
         } else {
             self.read_key(&source, request, key, None).await?
@@ -339,24 +334,29 @@ fn common_prefix<'a>(request: &ListRequest, key: &'a str) -> Option<&'a str> {
     key.get(..end)
 }
 
-/// The ordered listing of all sets.
+/// The ordered listing of all pools.
 pub(crate) struct MergedListing<'a, V: ListView> {
     request: &'a ListRequest,
-    listings: Vec<SetListing<V>>,
+    listings: Vec<PoolListing<V>>,
 }
 
 impl<'a, V: ListView> MergedListing<'a, V> {
     pub(crate) async fn start(
-        sets: &[Arc<ErasureSet>],
+        parts: &[PoolPart],
         locator: &KeyLocator,
         request: &'a ListRequest,
         list_start: ListStart,
     ) -> Result<Self, Error> {
         let mut listings = Vec::new();
-        for (set, divisor) in sets.iter().zip(locator.pools.share_divisors(sets)) {
+        let listed_slots = PoolPart::count_slots(parts);
+        for part in parts {
             let locator = locator.clone();
-            listings.push(SetListing::start(
-                set, divisor, locator, request, list_start,
+            listings.push(PoolListing::start(
+                part,
+                listed_slots,
+                locator,
+                request,
+                list_start,
             ));
         }
         let listings = join_all(listings).await.into_iter();
@@ -415,9 +415,9 @@ impl<'a, V: ListView> MergedListing<'a, V> {
     }
 }
 
-/// Returns one page of the current objects in `sets`.
+/// Returns one page of the current objects in `parts`.
 pub(crate) async fn list(
-    sets: &[Arc<ErasureSet>],
+    parts: &[PoolPart],
     locator: &KeyLocator,
     request: &ListRequest,
 ) -> Result<ListPage, Error> {
@@ -426,7 +426,8 @@ pub(crate) async fn list(
         return Ok(page);
     }
     let mut merge =
-        MergedListing::<CurrentView>::start(sets, locator, request, ListStart::AfterMarker).await?;
+        MergedListing::<CurrentView>::start(parts, locator, request, ListStart::AfterMarker)
+            .await?;
     while let Some(next) = merge.next().await? {
         if page.entries.len() == request.max_entries {
             page.truncated = true;

@@ -14,6 +14,7 @@
 //! drive is offline, such an upload therefore stays until the drive returns or is replaced.
 
 pub(crate) mod cleanup;
+pub(crate) mod copy;
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -27,7 +28,7 @@ use crate::commit::recovery::{UNDECIDABLE, WaitFor, recover_key, recover_key_pre
 use crate::commit::rewrite::{fetch_record, first_extent};
 use crate::error::Error;
 use crate::list::CurrentView;
-use crate::list::scan::SetScan;
+use crate::list::scan::QuorumScan;
 use crate::multipart::cleanup::{ReferencedParts, clean_up_parts};
 use crate::protocol::write::{CompleteParams, NewUpload, PutOutput, StagedData, WriteParams};
 use crate::record::location::UploadLocation;
@@ -377,8 +378,9 @@ impl<'a> SetUploads<'a> {
             delimiter: None,
             selector: VersionSelector::Latest,
             max_records: max_parts.min(SCAN_PAGE_LEN),
+            membership: types::Epoch::default(),
         };
-        let mut scan = SetScan::start(self.set, scan).await?;
+        let mut scan = QuorumScan::start(self.set.as_ref().into(), scan).await?;
         let mut headers = Vec::new();
         while headers.len() < max_parts
             && let Some(entry) = scan.next::<CurrentView>().await?

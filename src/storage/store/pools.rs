@@ -1,15 +1,14 @@
-//! Maps keys to pools and erasure sets (decision 0010).
+//! Maps slots to pools (decision 0010).
 
-use std::ops::Range;
 use std::sync::Arc;
 
 use parking_lot::RwLock;
-use placement::Location;
-use types::Slot;
+use types::{Slot, SlotMask};
 
 use crate::error::Error;
 use crate::set::ErasureSet;
 use crate::set::leaseholder::NOT_LEASEHOLDER;
+use crate::set::pool::Pool;
 
 /// The pool assignment of a slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -26,22 +25,22 @@ impl SlotPool {
     }
 }
 
-/// The indices of the sets that may contain a key.
+/// The indices of the pools that may contain a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum KeySets {
+pub(crate) enum KeyPools {
     Stable(usize),
-    /// The key is in one of two sets.
+    /// The key is in one of two pools.
     Relocating {
         source: usize,
         target: usize,
     },
 }
 
-/// The sets of each pool and the pool of each slot.
+/// The pool of each slot.
 #[derive(Clone)]
 pub(crate) struct PoolMap {
-    /// The range of set indices of each pool.
-    sets: Arc<[Range<usize>]>,
+    /// The number in the deployment of each of this process's pools.
+    ids: Arc<[u16]>,
     /// Indexed by slot. Slots beyond its length belong to the first pool.
     slot_pools: Arc<[SlotPool]>,
 }
@@ -60,49 +59,37 @@ impl PoolMap {
             || self.slot_pools.is_empty() && pool == 0
     }
 
-    /// Returns for each of `sets` the `n` such that it has about one in `n` of their keys. It is
-    /// rounded down, and at least 1.
-    pub(crate) fn share_divisors(&self, sets: &[Arc<ErasureSet>]) -> Vec<usize> {
-        let weigh_set = |(pool, members): (u16, &Range<usize>)| {
-            let slots = self.slot_pools.iter().filter(|owner| owner.uses(pool));
-            (slots.count().max(1) << 16).div_ceil(members.len().max(1))
-        };
-        let by_pool: Vec<usize> = (0..).zip(self.sets.iter()).map(weigh_set).collect();
-        let weight =
-            |set: &Arc<ErasureSet>| by_pool.get(usize::from(set.pool)).copied().unwrap_or(1);
-        let total: usize = sets.iter().map(weight).sum();
-        sets.iter().map(|set| total / weight(set)).collect()
+    /// Returns the slots that may have keys in a pool.
+    pub(crate) fn slots_in(&self, pool: u16) -> SlotMask {
+        if *self.ids == [pool] {
+            return SlotMask::all();
+        }
+        SlotMask::all()
+            .iter()
+            .filter(|slot| self.slot_pool(*slot).uses(pool))
+            .collect()
     }
 
     /// Returns whether this process was started with every pool that can contain data.
     pub(crate) fn has_all_pools(&self) -> bool {
-        let has = |pool: u16| {
-            self.sets
-                .get(usize::from(pool))
-                .is_some_and(|sets| !sets.is_empty())
-        };
+        let has = |pool: u16| self.ids.contains(&pool);
         self.slot_pools
             .iter()
             .all(|owner| has(owner.pool) && owner.relocating_from.is_none_or(has))
     }
 
-    /// Returns the sets that may contain a key, or `None` if this process lacks one of their pools.
-    pub(crate) fn key_sets(&self, location: &Location) -> Option<KeySets> {
-        let owner = self.slot_pool(location.slot);
-        let target = self.set_in_pool(owner.pool, location)?;
+    /// Returns the pools that may contain a slot's keys, or `None` if this process lacks one.
+    pub(crate) fn key_pools(&self, slot: Slot) -> Option<KeyPools> {
+        let index_of = |pool| self.ids.iter().position(|id| *id == pool);
+        let owner = self.slot_pool(slot);
+        let target = index_of(owner.pool)?;
         Some(match owner.relocating_from {
-            None => KeySets::Stable(target),
-            Some(from) => KeySets::Relocating {
-                source: self.set_in_pool(from, location)?,
+            None => KeyPools::Stable(target),
+            Some(from) => KeyPools::Relocating {
+                source: index_of(from)?,
                 target,
             },
         })
-    }
-
-    /// Returns the index of the set that a key maps to within a pool.
-    fn set_in_pool(&self, pool: u16, location: &Location) -> Option<usize> {
-        let sets = self.sets.get(usize::from(pool))?;
-        Some(sets.start + location.set(sets.len())).filter(|set| sets.contains(set))
     }
 }
 
@@ -110,22 +97,10 @@ impl PoolMap {
 pub(crate) struct Pools(RwLock<PoolMap>);
 
 impl Pools {
-    /// Creates the map for `sets`, which must be grouped by pool. All slots start in the first
-    /// pool.
-    pub(crate) fn new(sets: &[Arc<ErasureSet>]) -> Self {
-        let mut pools: Vec<Range<usize>> = Vec::new();
-        for (number, set) in sets.iter().enumerate() {
-            pools.resize(pools.len().max(usize::from(set.pool) + 1), number..number);
-            if let Some(pool) = pools.get_mut(usize::from(set.pool)) {
-                // A single node may list its pools in any order.
-                if pool.start == pool.end {
-                    pool.start = number;
-                }
-                pool.end = number + 1;
-            }
-        }
+    /// Creates a map in which all slots are in the first pool.
+    pub(crate) fn new(pools: &[Arc<Pool>]) -> Self {
         Self(RwLock::new(PoolMap {
-            sets: pools.into(),
+            ids: pools.iter().map(|pool| pool.id).collect(),
             slot_pools: [].into(),
         }))
     }
@@ -148,16 +123,9 @@ impl Pools {
         Arc::ptr_eq(&self.0.read().slot_pools, &map.slot_pools)
     }
 
-    /// Returns the sets that can contain data.
-    pub(crate) fn sets_in_use(&self, sets: &[Arc<ErasureSet>]) -> Vec<Arc<ErasureSet>> {
-        let map = self.0.read();
-        let used = sets.iter().filter(|set| map.is_used(set.pool));
-        used.cloned().collect()
-    }
-
     /// Returns whether there is only one pool.
     pub(crate) fn is_single(&self) -> bool {
-        self.0.read().sets.len() < 2
+        *self.0.read().ids == [0]
     }
 
     pub(crate) fn slot_pool(&self, slot: Slot) -> SlotPool {
@@ -173,16 +141,9 @@ impl Pools {
             .any(|owner| owner.relocating_from.is_some())
     }
 
-    /// Returns the sets that may contain a key.
-    pub(crate) fn key_sets(&self, location: &Location) -> Option<KeySets> {
-        self.0.read().key_sets(location)
-    }
-
-    /// Converts a set's number within its pool into its index among all sets.
-    pub(crate) fn set_index(&self, pool: u16, set: u16) -> Option<usize> {
-        let map = self.0.read();
-        let sets = map.sets.get(usize::from(pool))?;
-        Some(sets.start + usize::from(set)).filter(|set| sets.contains(set))
+    /// See [`PoolMap::key_pools`].
+    pub(crate) fn key_pools(&self, slot: Slot) -> Option<KeyPools> {
+        self.0.read().key_pools(slot)
     }
 }
 

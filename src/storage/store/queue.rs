@@ -3,7 +3,7 @@
 
 mod dead_letters;
 mod delivery;
-mod drives;
+pub(crate) mod drives;
 mod manage;
 mod supervisor;
 pub(crate) mod sync;
@@ -13,27 +13,25 @@ use std::sync::atomic::AtomicU64;
 
 use drive::QueueEntryId;
 use futures_util::future::{join_all, join4};
-use placement::Location;
 use quorum::{ProtocolRule, is_rule_disabled};
 use tokio::sync::{Mutex, Notify};
-use types::Slot;
+use types::{Slot, SlotMask};
 
-use crate::pools::{KeySets, Pools};
+use crate::pools::{KeyPools, Pools};
 use crate::protocol::queue::{QueueProgress, TargetId, TargetStats};
-use crate::record::location::SlotMask;
-use crate::set::ErasureSet;
 use crate::set::backlog::{Backlog, BacklogState};
+use crate::set::pool::Pool;
 
 /// The durable queue of a store.
 pub(crate) struct DurableQueue {
-    sets: Vec<Arc<ErasureSet>>,
-    pools: Arc<Pools>,
+    pools: Vec<Arc<Pool>>,
+    pool_map: Arc<Pools>,
     pub(crate) backlog: Arc<Backlog>,
-    /// Held for a set while its entries are scanned or removed. A scan would otherwise load an entry
+    /// Held for a pool while its entries are scanned or removed. A scan would otherwise load an entry
     /// again that was delivered meanwhile.
-    set_locks: Vec<Mutex<()>>,
+    pool_locks: Vec<Mutex<()>>,
     /// Held while entries get new IDs, and while an operator's action could miss them for that
-    /// reason. It is taken before the lock of a set.
+    /// reason. It is taken before the lock of a pool.
     rewrite_lock: Mutex<()>,
     /// The number of attempts to give entries new IDs.
     rewrites: AtomicU64,
@@ -55,12 +53,12 @@ impl Drop for ConsumersGuard {
 }
 
 impl DurableQueue {
-    pub(crate) fn new(sets: &[Arc<ErasureSet>], pools: &Arc<Pools>, backlog: Arc<Backlog>) -> Self {
+    pub(crate) fn new(pools: &[Arc<Pool>], pool_map: &Arc<Pools>, backlog: Arc<Backlog>) -> Self {
         Self {
-            sets: sets.to_vec(),
-            pools: Arc::clone(pools),
+            pools: pools.to_vec(),
+            pool_map: Arc::clone(pool_map),
             backlog,
-            set_locks: sets.iter().map(|_| Mutex::new(())).collect(),
+            pool_locks: pools.iter().map(|_| Mutex::new(())).collect(),
             rewrite_lock: Mutex::new(()),
             rewrites: AtomicU64::new(0),
             refusals: Notify::new(),
@@ -70,9 +68,9 @@ impl DurableQueue {
     /// Loads, delivers and removes entries. Runs forever.
     pub(crate) async fn run(self: Arc<Self>) {
         let _consumers = ConsumersGuard(Arc::clone(&self.backlog));
-        let sets = join_all(self.sets.iter().map(|set| self.maintain_set(set)));
+        let pools = join_all(self.pools.iter().map(|pool| self.maintain_pool(pool)));
         join4(
-            sets,
+            pools,
             self.run_deliveries(),
             self.supervise_targets(),
             self.collect_dead_letters(),
@@ -80,53 +78,55 @@ impl DurableQueue {
         .await;
     }
 
-    /// Returns the sets that may store an entry. The last is its home: the set of the pool that owns
+    /// Returns the pools that may store an entry. The last is its home: the one that owns
     /// its slot.
-    fn sets_of(&self, id: &QueueEntryId) -> impl Iterator<Item = &Arc<ErasureSet>> + use<'_> {
-        let location = Location::from_key_hash(id.change.slot, id.change.key_hash);
-        let numbers = match self.pools.key_sets(&location) {
-            Some(KeySets::Stable(home)) => [None, Some(home)],
-            Some(KeySets::Relocating { source, target }) => [Some(source), Some(target)],
+    fn pools_of(&self, id: &QueueEntryId) -> impl Iterator<Item = &Arc<Pool>> + use<'_> {
+        let numbers = match self.pool_map.key_pools(id.change.slot) {
+            Some(KeyPools::Stable(home)) => [None, Some(home)],
+            Some(KeyPools::Relocating { source, target }) => [Some(source), Some(target)],
             None => [None, None],
         };
         numbers
             .into_iter()
-            .filter_map(|number| self.sets.get(number?))
+            .filter_map(|number| self.pools.get(number?))
     }
 
-    /// Returns whether the pool of a set may store entries of a slot.
-    fn stores_slot(&self, set: &ErasureSet, slot: Slot) -> bool {
-        let owner = self.pools.slot_pool(slot);
-        owner.pool == set.pool || owner.relocating_from == Some(set.pool)
+    /// Returns whether a pool may store entries of a slot.
+    fn stores_slot(&self, pool: &Pool, slot: Slot) -> bool {
+        let owner = self.pool_map.slot_pool(slot);
+        owner.pool == pool.id || owner.relocating_from == Some(pool.id)
     }
 
     /// Returns whether the backlog has all pending entries of an entry's key.
     fn is_key_loaded(&self, state: &BacklogState, id: &QueueEntryId) -> bool {
-        let mut sets = self.sets_of(id).peekable();
-        sets.peek().is_some() && sets.all(|set| state.is_loaded(id.change.slot, set.number))
+        let mut pools = self.pools_of(id).peekable();
+        pools.peek().is_some() && pools.all(|pool| state.is_loaded(id.change.slot, pool.number))
     }
 
     /// Returns whether this process may deliver the oldest entry of a key.
     fn is_deliverable(&self, state: &BacklogState, id: &QueueEntryId) -> bool {
         (self.is_key_loaded(state, id) || is_rule_disabled(ProtocolRule::QueueLoadsBeforeDelivery))
             && self
-                .sets_of(id)
-                .all(|set| set.leaseholder.holds(id.change.slot))
+                .pools_of(id)
+                .all(|pool| pool.leaseholder.holds(id.change.slot))
     }
 
     /// Removes an entry from the backlog, and soon from the drives.
     fn remove_entry(&self, state: &mut BacklogState, id: QueueEntryId) {
         state.target(TargetId(id.target)).remove(&id);
-        for set in self.sets_of(&id) {
-            state.remove_later(set.number, id);
+        for pool in self.pools_of(&id) {
+            state.remove_later(pool.number, id);
         }
     }
 
     /// Returns the slots of which the backlog has all pending entries.
     fn loaded_slots(&self, state: &BacklogState) -> impl Iterator<Item = Slot> {
         (0..Slot::COUNT).map(Slot::new).filter(|slot| {
-            let mut sets = self.sets.iter().filter(|set| self.stores_slot(set, *slot));
-            sets.all(|set| state.is_loaded(*slot, set.number))
+            let mut pools = self
+                .pools
+                .iter()
+                .filter(|pool| self.stores_slot(pool, *slot));
+            pools.all(|pool| state.is_loaded(*slot, pool.number))
         })
     }
 
@@ -179,7 +179,7 @@ impl DurableQueue {
 
     /// Removes the delivered entries from the drives now.
     pub(crate) async fn flush(&self) {
-        join_all(self.sets.iter().map(|set| self.flush_set(set))).await;
+        join_all(self.pools.iter().map(|pool| self.flush_pool(pool))).await;
     }
 
     /// Returns the statistics of the targets that are configured or have entries.

@@ -20,7 +20,7 @@ use types::{
 use crate::commit::recovery::{RecoveredKey, UNDECIDABLE, WaitFor, recover_key_presuming};
 use crate::error::Error;
 use crate::list::CurrentView;
-use crate::list::scan::SetScan;
+use crate::list::scan::QuorumScan;
 use crate::record::location::KeyLocation;
 use crate::record::metadata::ObjectMetadata;
 use crate::set::ErasureSet;
@@ -66,8 +66,9 @@ pub(crate) async fn newest_upload(
         delimiter: None,
         selector: VersionSelector::Latest,
         max_records: 100,
+        membership: types::Epoch::default(),
     };
-    let mut scan = SetScan::start(set, scan).await?;
+    let mut scan = QuorumScan::start(set.as_ref().into(), scan).await?;
     let mut newest: Option<SequenceNumber> = None;
     while let Some(entry) = scan.next::<CurrentView>().await? {
         let open = match entry.listing {

@@ -1,9 +1,10 @@
-//! An erasure set: its drives and its in-memory state.
+//! The erasure set of a slot, and the state that the sets of a pool share.
 //!
 //! The submodules query the drives, and track leases, key locks, slow drives and the keys to heal.
 
 pub(crate) mod backlog;
 pub(crate) mod bucket_state;
+mod extra_parity;
 pub(crate) mod fences;
 pub(crate) mod file_check;
 pub(crate) mod heal_queue;
@@ -12,65 +13,50 @@ pub(crate) mod key_locks;
 pub(crate) mod leaseholder;
 pub(crate) mod lifecycle_source;
 mod locality;
+pub(crate) mod member;
+pub(crate) mod pool;
+pub(crate) mod position;
 mod presumption;
 mod query;
 pub(crate) mod rebuilt;
 mod rescan;
+pub(crate) mod rows;
 pub(crate) mod services;
-mod slow_heals;
+pub(crate) mod slow_heals;
 pub(crate) mod stragglers;
 mod under_replicated;
 pub(crate) mod unhealed;
 pub(crate) mod write_set;
 
-use std::collections::HashMap;
+use std::ops::Deref;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 
 use drive::{
     Drive, DriveRecord, DriveRecords, InlineFrames, RecordKey, RecordsRequest, Status,
     VersionSelector,
 };
-use erasure::Codec;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{Stream, StreamExt};
-use placement::StorageClasses;
 use quorum::{
     DriveMask, ProtocolRule, QuorumResponses, ReplicaRecord, ShardHealth, is_rule_disabled,
 };
 use tokio::sync::Semaphore;
 use tokio::sync::mpsc::UnboundedSender;
-use tokio::time::Instant;
 use types::{DeploymentId, Epoch, Geometry, NodeId, RecordHeader, RecordKind, Slot};
 
-use crate::counters::Counters;
-use crate::encoding::buffers::InlineBudget;
-use crate::encoding::md5::Md5Pool;
 use crate::error::{Cause, Error};
-use crate::record::data_ids::DataIdGenerator;
-use crate::record::location::SlotMask;
 use crate::record::strip_substitute;
-use crate::set::backlog::Backlog;
-use crate::set::file_check::FullFileCheck;
-use crate::set::heal_queue::HealQueue;
-use crate::set::hedge::HedgeTimer;
-use crate::set::leaseholder::{Lease, Leaseholder, is_lease_error};
-use crate::set::presumption::PresumptionDelay;
-use crate::set::rebuilt::RebuiltDrive;
-use crate::set::rescan::RescanSlots;
-use crate::set::services::StoreServices;
-use crate::set::slow_heals::SlowHeals;
+use crate::set::leaseholder::is_lease_error;
+use crate::set::pool::Pool;
+use crate::set::position::Position;
+use crate::set::rows::Row;
+
 use crate::set::stragglers::Stragglers;
-use crate::set::under_replicated::UnderReplicated;
-use crate::set::unhealed::UnhealedKeys;
-use crate::set::write_set::{Exclusions, group_by_node};
 
-/// The read-ahead memory of a set for repairs, and again for verification. It must cover two
-/// windows on each of 16 drives.
-const HEAL_READ_AHEAD_MIB: usize = 32;
-
-/// The configuration of an erasure set.
+/// Consecutive drives of a pool. They form its rows until [`Store::apply_layouts`] is called.
+///
+/// [`Store::apply_layouts`]: crate::Store::apply_layouts
 pub struct SetConfig {
     /// The deployment ID.
     pub deployment: DeploymentId,
@@ -90,72 +76,20 @@ pub struct SetConfig {
     pub membership: Epoch,
 }
 
-/// One erasure set.
+/// The drives of one slot in one pool. It dereferences to the pool, which has all other state.
 pub(crate) struct ErasureSet {
-    pub(crate) deployment: DeploymentId,
-    pub(crate) pool: u16,
-    /// The index of the set among this process's sets.
-    pub(crate) number: usize,
-    /// The set's ID in messages between nodes: `pool << 16 | index in pool`. `number` is
-    /// unsuitable, because nodes may be configured with different pools.
-    pub(crate) global_id: usize,
-    pub(crate) drives: Vec<Arc<dyn Drive>>,
-    /// The drives, grouped by node.
-    pub(crate) nodes: Vec<DriveMask>,
-    /// The drives of this node. If `None`, lookups prefer no node.
-    local_drives: Option<DriveMask>,
-    pub(crate) exclusions: Exclusions,
-    /// The standard geometry at startup. It may be outdated, so use it only for values that all
-    /// geometries of the set share, or as a performance hint.
-    pub(crate) standard: Geometry,
-    /// The geometries of new objects.
-    pub(crate) classes: parking_lot::RwLock<StorageClasses>,
-    pub(crate) leaseholder: Leaseholder,
-    pub(crate) md5: Arc<Md5Pool>,
-    pub(crate) inline_budget: InlineBudget,
-    pub(crate) data_ids: DataIdGenerator,
-    pub(crate) heal_queue: HealQueue,
-    /// The pending queue entries, which all sets share.
-    pub(crate) backlog: Arc<Backlog>,
-    pub(crate) under_replicated: UnderReplicated,
-    pub(crate) unhealed: UnhealedKeys,
-    /// When each key first failed to move to another pool because of damage.
-    pub(crate) unmovable_since: parking_lot::Mutex<HashMap<Arc<RecordKey>, Instant>>,
-    pub(crate) full_file_check: FullFileCheck,
-    pub(crate) rescan: RescanSlots,
-    pub(crate) rebuilt: parking_lot::Mutex<Vec<RebuiltDrive>>,
-    slow_heals: SlowHeals,
-    pub(crate) stragglers: Stragglers,
-    pub(crate) hedge: HedgeTimer,
-    pub(crate) presumption_delay: PresumptionDelay,
-    /// Read-ahead memory for repairs. Verification has its own budget, so that neither waits for
-    /// the other.
-    pub(crate) repair_budget: BufferBudget,
-    pub(crate) verify_budget: BufferBudget,
-    /// Read-ahead memory for downloads, which all sets share.
-    pub(crate) download_budget: BufferBudget,
-    pub(crate) counters: Arc<Counters>,
-    pub(crate) background_commits: CommitSender,
-    pub(crate) services: Arc<StoreServices>,
-    /// The slots that are relocating out of this set's pool.
-    pub(crate) outgoing_slots: parking_lot::RwLock<SlotMask>,
-    /// All relocating slots.
-    pub(crate) relocating_slots: parking_lot::RwLock<SlotMask>,
-    /// The number of response bodies that are being streamed.
-    pub(crate) active_reads: AtomicUsize,
-    /// The highest log position that each drive acknowledged.
-    log_positions: Vec<AtomicU64>,
-    codecs: parking_lot::Mutex<Vec<Codec>>,
+    pub(crate) pool: Arc<Pool>,
+    pub(crate) slot: Slot,
+    /// The positions of the slot's row. A drive index is an index into these.
+    pub(crate) drives: Arc<[Position]>,
 }
 
-/// Resources that all sets of a store share.
-pub(crate) struct SharedResources {
-    pub(crate) inline_budget: InlineBudget,
-    pub(crate) backlog: Arc<Backlog>,
-    pub(crate) download_budget: BufferBudget,
-    pub(crate) md5: Arc<Md5Pool>,
-    pub(crate) counters: Arc<Counters>,
-    pub(crate) services: Arc<StoreServices>,
+impl Deref for ErasureSet {
+    type Target = Pool;
+
+    fn deref(&self) -> &Pool {
+        &self.pool
+    }
 }
 
 /// Whether a drive's response counts toward the read quorum.
@@ -222,70 +156,19 @@ impl DriveResponses {
 }
 
 impl ErasureSet {
-    pub(crate) fn new(
-        number: usize,
-        global_id: usize,
-        config: SetConfig,
-        shared: &SharedResources,
-        background_commits: CommitSender,
-    ) -> Self {
-        let positions = config
-            .drives
-            .iter()
-            .map(|drive| AtomicU64::new(drive.log_positions().0));
-        let set = Self {
-            log_positions: positions.collect(),
-            outgoing_slots: parking_lot::RwLock::default(),
-            relocating_slots: parking_lot::RwLock::default(),
-            active_reads: AtomicUsize::new(0),
-            md5: Arc::clone(&shared.md5),
-            counters: Arc::clone(&shared.counters),
-            inline_budget: shared.inline_budget.clone(),
-            data_ids: DataIdGenerator::default(),
-            heal_queue: HealQueue::default(),
-            backlog: Arc::clone(&shared.backlog),
-            under_replicated: UnderReplicated::default(),
-            unhealed: UnhealedKeys::default(),
-            unmovable_since: parking_lot::Mutex::default(),
-            full_file_check: FullFileCheck::default(),
-            rescan: RescanSlots::default(),
-            rebuilt: parking_lot::Mutex::default(),
-            slow_heals: SlowHeals::default(),
-            hedge: HedgeTimer::new(config.drives.len()),
-            stragglers: Stragglers::new(config.drives.clone()),
-            presumption_delay: PresumptionDelay::default(),
-            repair_budget: BufferBudget::new(HEAL_READ_AHEAD_MIB),
-            verify_budget: BufferBudget::new(HEAL_READ_AHEAD_MIB),
-            download_budget: shared.download_budget.clone(),
-            background_commits,
-            services: Arc::clone(&shared.services),
-            deployment: config.deployment,
-            pool: config.pool,
-            number,
-            global_id,
-            standard: config.standard,
-            classes: parking_lot::RwLock::new(StorageClasses {
-                standard: config.standard,
-                reduced: config.reduced,
-            }),
-            leaseholder: Leaseholder::new(config.deployment, config.membership),
-            codecs: parking_lot::Mutex::new(Vec::new()),
-            nodes: group_by_node(&config.nodes),
-            local_drives: shared
-                .services
-                .local_node
-                .map(|node| locality::drives_of(node, &config)),
-            exclusions: Exclusions::default(),
-            drives: config.drives,
-        };
-        set.merge_peer_log_positions();
-        set
+    /// Returns the slot's current row.
+    pub(crate) fn row(&self) -> Arc<Row> {
+        self.rows.row(self.slot)
     }
 
-    /// Requests a heal scan that checks for every shard file instead of a sample.
-    pub(crate) fn request_full_file_check(&self) {
-        self.full_file_check.request();
-        self.heal_queue.request_scan();
+    /// Returns the current drives, for tracking which are slow.
+    pub(crate) fn stragglers(&self) -> Stragglers {
+        Stragglers::new(Arc::clone(&self.row().members))
+    }
+
+    /// Returns whether both are the set of one slot in one pool.
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        (self.number, self.slot) == (other.number, other.slot)
     }
 
     /// Returns the number of drives.
@@ -305,7 +188,7 @@ impl ErasureSet {
 
     /// Returns the drives that accept a record of this kind. Full drives still accept deletions.
     pub(crate) fn writable_drives(&self, kind: RecordKind) -> DriveMask {
-        let accepts = |drive: &Arc<dyn Drive>| match drive.status() {
+        let accepts = |drive: &Position| match drive.status() {
             Status::Online | Status::Rebuilding => true,
             Status::Full => kind != RecordKind::Object,
             Status::ReadOnly | Status::Offline(_) => false,
@@ -318,7 +201,7 @@ impl ErasureSet {
 
     /// Returns the error to report when too few drives accept a record of this kind.
     pub(crate) fn write_error(&self, kind: RecordKind) -> Error {
-        let full = |drive: &Arc<dyn Drive>| drive.status() == Status::Full;
+        let full = |drive: &Position| drive.status() == Status::Full;
         if kind == RecordKind::Object && self.drives.iter().any(full) {
             Error::Full
         } else {
@@ -357,52 +240,14 @@ impl ErasureSet {
         matches!(status, Some(Status::Offline(_)))
     }
 
-    /// Returns the cached codec for a geometry.
-    pub(crate) fn codec(&self, geometry: Geometry) -> Codec {
-        let mut codecs = self.codecs.lock();
-        if let Some(codec) = codecs.iter().find(|codec| codec.geometry() == geometry) {
-            return codec.clone();
-        }
-        let codec = Codec::new(geometry);
-        codecs.push(codec.clone());
-        codec
-    }
-
-    /// Handles a drive's rejection of the lease's fence, after catching up with the cluster state.
-    ///
-    /// Returns the same lease with a higher fence if the cause was a drive admission, or `None` if
-    /// the lease is lost.
-    pub(crate) async fn handle_fenced(&self, lease: Lease) -> Option<Lease> {
-        self.services.transport.catch_up().await;
-        self.leaseholder.handle_fenced(lease)
-    }
-
-    /// Records a log position that a drive has acknowledged.
-    pub(crate) fn record_log_position(&self, drive_index: usize, position: u64) {
-        if let Some(known) = self.log_positions.get(drive_index) {
-            known.fetch_max(position, Ordering::Relaxed);
-        }
-    }
-
-    /// Merges the log positions that the drives store about each other, so that they stay known if
-    /// the drive that stores them fails.
-    pub(crate) fn merge_peer_log_positions(&self) {
-        for (drive_index, position) in self.drives.iter().flat_map(|drive| drive.log_positions().1)
-        {
-            self.record_log_position(usize::from(drive_index), position);
-        }
-    }
-
-    /// Returns the highest known log position of each drive, with its drive index.
-    pub(crate) fn log_positions(&self) -> Vec<(u8, u64)> {
-        let known = self
-            .log_positions
-            .iter()
-            .map(|known| known.load(Ordering::Relaxed));
-        known
-            .enumerate()
-            .filter_map(|(drive_index, position)| Some((u8::try_from(drive_index).ok()?, position)))
-            .collect()
+    /// Records the log position of an acknowledgement to a request with this fence, unless the position
+    /// may have moved to another drive since.
+    pub(crate) fn record_log_position(&self, drive_index: usize, fence: Epoch, position: u64) {
+        self.rows.with_row(self.slot, |row| {
+            if row.fence <= fence {
+                row.members[drive_index].record_log_position(position);
+            }
+        });
     }
 
     /// Streams each drive's copy of a record as it arrives.
@@ -418,13 +263,14 @@ impl ErasureSet {
     ) -> impl Stream<Item = (usize, Result<DriveRecord, ShardHealth>)> + Unpin + Send {
         let selector = VersionSelector::Exact(header.created_seq, header.seq);
         let header = *header;
-        let query = |(drive_index, drive): (usize, &Arc<dyn Drive>)| {
+        let query = |(drive_index, drive): (usize, &Position)| {
             let reply = drive.read_records(RecordsRequest {
                 raise_fence: None,
                 slot,
                 record_key: Arc::clone(record_key),
                 selector,
                 frames,
+                membership: Epoch::default(),
             });
             async move { (drive_index, reply.await) }
         };

@@ -154,7 +154,7 @@ impl ExtentReader {
     /// Returns the shards to read first: `wanted`, or k shards on fast drives if a wanted one is on
     /// a slow drive.
     fn preferred_shards(&self, wanted: &[usize]) -> Vec<usize> {
-        let slow = |shard: &usize| self.set.stragglers.is_slow(self.drive_of(*shard));
+        let slow = |shard: &usize| self.set.stragglers().is_slow(self.drive_of(*shard));
         if !wanted.iter().any(slow) {
             return wanted.to_vec();
         }
@@ -212,7 +212,7 @@ impl ExtentReader {
             }
         }
         self.set
-            .stragglers
+            .stragglers()
             .mark_slow(overtaken.intersection(pending));
         Ok(found)
     }
@@ -236,10 +236,10 @@ impl ExtentReader {
             len: self.layout.frame_len(stripe),
             direct: false,
         };
-        let read = self
-            .set
-            .hedge
-            .measure(self.drive_of(shard), reader.read(read));
+        let read = self.set.hedge.measure(
+            self.set.drives[self.drive_of(shard)].member().number.into(),
+            reader.read(read),
+        );
         let frame = read.await.map_err(|error| {
             tracing::debug!(%error, shard, "failed to read shard");
             shard_state_from_error(&error)
@@ -252,7 +252,7 @@ impl ExtentReader {
     ///
     /// This runs on the current thread: the data is still in cache, and a handoff would cost more
     /// than hashing it.
-    fn verify_frame(&self, stripe: u64, shard: usize, frame: &Bytes) -> Option<Bytes> {
+    pub(crate) fn verify_frame(&self, stripe: u64, shard: usize, frame: &Bytes) -> Option<Bytes> {
         let id = FrameId {
             stripe,
             shard: u8::try_from(shard).ok()?,

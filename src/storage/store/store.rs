@@ -7,19 +7,20 @@ pub(crate) mod drives;
 pub(crate) mod expirer;
 pub(crate) mod forward;
 pub(crate) mod healer;
+pub(crate) mod mover;
 pub(crate) mod multipart;
 pub(crate) mod queue;
 mod receipts;
+pub(crate) mod reencoder;
 pub(crate) mod relocator;
 mod routing;
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crypto::Envelope;
-use drive::{InlineFrames, RecordKey};
+use drive::{Drive, InlineFrames, RecordKey, Status};
 use futures_util::future::BoxFuture;
 use tokio::time::Instant;
 use types::{BucketId, DeploymentId, Epoch, ObjectKey, RecordHeader, Slot, VersionId};
@@ -46,8 +47,9 @@ use crate::record::location::{KeyLocation, locate_record};
 use crate::record::metadata::ObjectMetadata;
 use crate::set::backlog::Backlog;
 use crate::set::key_locks::KeyLocks;
+use crate::set::pool::{Pool, SharedResources};
 use crate::set::services::StoreServices;
-use crate::set::{BufferBudget, ErasureSet, SetConfig, SharedResources};
+use crate::set::{BufferBudget, SetConfig};
 use crate::shards::inline::KeyRef;
 use crate::shards::staging::Body;
 use crate::shards::stream::StoredVersion;
@@ -55,6 +57,7 @@ use crate::shards::unstage::UnstageGuard;
 use crate::store::drain::ActiveWrites;
 use crate::store::expirer::Expirer;
 use crate::store::healer::Healer;
+use crate::store::mover::Mover;
 use crate::store::multipart::Multipart;
 use crate::store::queue::Queue;
 use crate::store::relocator::Relocator;
@@ -62,9 +65,8 @@ use crate::store::relocator::Relocator;
 /// The object store of a node.
 pub struct Store {
     pub(crate) deployment: DeploymentId,
-    /// All erasure sets, grouped by pool.
-    pub(crate) sets: Vec<Arc<ErasureSet>>,
-    pub(crate) pools: Arc<Pools>,
+    pub(crate) pools: Vec<Arc<Pool>>,
+    pub(crate) pool_map: Arc<Pools>,
     pub(crate) queue: Arc<DurableQueue>,
     /// Serialises changes to a key with its relocation to another pool.
     pub(crate) relocation_locks: KeyLocks,
@@ -98,33 +100,27 @@ impl Store {
             counters: Arc::clone(&counters),
             services: Arc::new(services),
         };
-        let mut sets_per_pool: BTreeMap<u16, usize> = BTreeMap::new();
-        let start = |(number, config): (usize, SetConfig)| {
+        let start = |(number, sets): (usize, &[SetConfig])| {
             // The channel needs no bound: it only carries pending commits, and no commit starts
             // while too few drives are healthy (commit rule 4, one commit at a time).
             let (background_commits, incoming) = tokio::sync::mpsc::unbounded_channel();
-            let index_in_pool = sets_per_pool.entry(config.pool).or_default();
-            let global_id = (usize::from(config.pool) << 16) | *index_in_pool;
-            *index_in_pool += 1;
-            let set = Arc::new(ErasureSet::new(
-                number,
-                global_id,
-                config,
-                &shared,
-                background_commits,
-            ));
+            let pool = Arc::new(Pool::new(number, sets, &shared, background_commits));
             tokio::spawn(BackgroundCommitter::new(incoming));
-            tokio::spawn(run_watermark_loop(Arc::downgrade(&set)));
-            set
+            tokio::spawn(run_watermark_loop(Arc::downgrade(&pool)));
+            pool
         };
-        let sets: Vec<_> = sets.into_iter().enumerate().map(start).collect();
-        let pools = Arc::new(Pools::new(&sets));
+        let pools = Vec::from_iter(
+            sets.chunk_by(|one, next| one.pool == next.pool)
+                .enumerate()
+                .map(start),
+        );
+        let pool_map = Arc::new(Pools::new(&pools));
         Self {
             deployment,
-            queue: Arc::new(DurableQueue::new(&sets, &pools, shared.backlog)),
+            queue: Arc::new(DurableQueue::new(&pools, &pool_map, shared.backlog)),
             pools,
+            pool_map,
             relocation_locks: KeyLocks::new(),
-            sets,
             active_writes: Arc::default(),
             services: shared.services,
             counters,
@@ -136,16 +132,15 @@ impl Store {
     /// Call it before any key is stored in that pool, and before applying the lease grants that
     /// accompany a change.
     pub fn set_slot_pools(&self, slot_pools: &[SlotPool]) {
-        if !self.pools.set_slot_pools(slot_pools) {
+        if !self.pool_map.set_slot_pools(slot_pools) {
             return;
         }
-        let from = |slot: &Slot| self.pools.slot_pool(*slot).relocating_from;
+        let from = |slot: &Slot| self.pool_map.slot_pool(*slot).relocating_from;
         let slots = || (0..Slot::COUNT).map(Slot::new);
-        for set in &self.sets {
-            *set.outgoing_slots.write() = slots()
-                .filter(|slot| from(slot) == Some(set.pool))
-                .collect();
-            *set.relocating_slots.write() = slots().filter(|slot| from(slot).is_some()).collect();
+        for pool in &self.pools {
+            *pool.outgoing_slots.write() =
+                slots().filter(|slot| from(slot) == Some(pool.id)).collect();
+            *pool.relocating_slots.write() = slots().filter(|slot| from(slot).is_some()).collect();
         }
     }
 
@@ -156,8 +151,8 @@ impl Store {
     pub fn grant(&self, slot: Slot, epoch: Epoch) {
         let backlog = &self.queue.backlog;
         backlog.state.lock().begin_epoch(slot, epoch);
-        for set in &self.sets {
-            set.leaseholder.grant(slot, epoch);
+        for pool in &self.pools {
+            pool.leaseholder.grant(slot, epoch);
         }
         backlog.grants.fetch_add(1, Ordering::Release);
     }
@@ -166,8 +161,8 @@ impl Store {
     /// lease.
     pub fn observe_remote_grant(&self, slot: Slot, epoch: Epoch) {
         self.queue.backlog.state.lock().begin_epoch(slot, epoch);
-        for set in &self.sets {
-            set.leaseholder.observe_remote_grant(slot, epoch);
+        for pool in &self.pools {
+            pool.leaseholder.observe_remote_grant(slot, epoch);
         }
     }
 
@@ -196,6 +191,11 @@ impl Store {
         Relocator { store: self }
     }
 
+    /// Returns the handle for moving positions between the drives of a pool.
+    pub fn mover(&self, pool: u16) -> Option<Mover> {
+        self.pool(pool).ok().map(Mover::new)
+    }
+
     /// Returns the deployment ID.
     pub fn deployment(&self) -> DeploymentId {
         self.deployment
@@ -206,7 +206,7 @@ impl Store {
     /// If the cluster state assigns the slot to this process but this returns `false`, the lease
     /// was rejected by a drive or released, and a new grant is needed.
     pub fn holds_lease(&self, slot: Slot) -> bool {
-        self.sets.iter().all(|set| set.leaseholder.holds(slot))
+        self.pools.iter().all(|pool| pool.leaseholder.holds(slot))
     }
 
     /// Returns the store's counters.
@@ -217,34 +217,39 @@ impl Store {
     /// Returns whether a pool can contain data. Pending and decommissioned pools do not affect
     /// cluster health.
     pub fn is_pool_in_use(&self, pool: u16) -> bool {
-        self.pools.snapshot().is_used(pool)
+        self.pool_map.snapshot().is_used(pool)
     }
 
-    /// Sets the erasure geometries of new objects for all sets of a pool.
+    /// Sets the erasure geometries of new objects in a pool.
     pub fn set_classes(&self, pool: u16, classes: placement::StorageClasses) {
-        for set in &self.sets {
-            if set.pool == pool {
-                *set.classes.write() = classes;
-            }
+        if let Ok(pool) = self.pool(pool) {
+            *pool.classes.write() = classes;
         }
     }
 
     /// Returns the erasure geometries of new objects in a pool.
     pub fn classes(&self, pool: u16) -> Option<placement::StorageClasses> {
-        let set = self.sets.iter().find(|set| set.pool == pool)?;
-        Some(*set.classes.read())
+        Some(*self.pool(pool).ok()?.classes.read())
     }
 
     /// Returns whether every set in use has enough healthy drives for a write.
     pub fn is_writable(&self) -> bool {
-        let accepts_writes =
-            |set: &Arc<ErasureSet>| set.can_write_objects(types::StorageClass::Standard);
-        self.pools.snapshot().has_all_pools()
-            && self
-                .pools
-                .sets_in_use(&self.sets)
+        let accepts_writes = |pool: &Arc<Pool>| {
+            let table = pool.rows.table();
+            let mut slots = table
+                .rows
                 .iter()
-                .all(accepts_writes)
+                .filter_map(|(_, slots)| slots.iter().next());
+            let is_healthy = table.holders().all(|holder| {
+                holder.arriving.is_empty() && holder.member.status() == Status::Online
+            });
+            is_healthy
+                || slots.all(|slot| {
+                    pool.set(slot)
+                        .can_write_objects(types::StorageClass::Standard)
+                })
+        };
+        self.pool_map.snapshot().has_all_pools() && self.pools_in_use().iter().all(accepts_writes)
     }
 
     /// Checks a write's preconditions early, to avoid receiving a body that would be rejected.
@@ -305,8 +310,10 @@ impl Store {
         body: &mut B,
     ) -> Result<PutOutput, WriteError<B::Error>> {
         let (loc, set) = self.locate_object(bucket, key).await?;
-        let (content, metadata) = set.stage_body(&loc, put.size, put.class, body).await?;
-        let staged = UnstageGuard::for_staged(set, &content, &metadata);
+        let (content, metadata) = set
+            .stage_body(&loc, put.size, put.class, None, body)
+            .await?;
+        let staged = UnstageGuard::for_staged(&set, &content, &metadata);
         let change = WriteParams {
             versioning: put.versioning,
             preconditions: &put.preconditions,
@@ -316,14 +323,14 @@ impl Store {
             metadata: &metadata,
             context: put.context.as_ref(),
         };
-        if let Some(_permit) = self.try_local_write(set, loc.slot) {
+        if let Some(_permit) = self.try_local_write(&set, loc.slot) {
             let result = set.commit_version(&loc, &change, &content).await;
             if set.is_final_result(loc.slot, &result) {
                 return Ok(result?);
             }
         }
         let op = KeyOp::Put(StagedVersion::new(&change, &content));
-        let response = staged.hand_over(self.dispatch(set, &loc, op)).await?;
+        let response = staged.hand_over(self.dispatch(&set, &loc, op)).await?;
         Ok(response.into_put_output()?)
     }
 
@@ -365,9 +372,9 @@ impl Store {
     ) -> BoxFuture<'a, Result<StoredVersion, Error>> {
         Box::pin(async move {
             let location = placement::locate(self.deployment, bucket, key);
-            let loc = KeyLocation::new(RecordKey::object(bucket, key), &location, 0);
-            self.lookup_across_pools(&location, |set| {
-                set.find_record(&loc, version, false, frames)
+            let loc = &KeyLocation::new(RecordKey::object(bucket, key), &location, 0);
+            self.lookup_across_pools(&location, |set| async move {
+                set.find_record(loc, version, false, frames).await
             })
             .await
         })
@@ -388,14 +395,14 @@ impl Store {
     ) -> BoxFuture<'a, Result<DeleteOutput, Error>> {
         Box::pin(async move {
             let (loc, set) = self.locate_object(bucket, key).await?;
-            if let Some(_permit) = self.try_local_write(set, loc.slot) {
+            if let Some(_permit) = self.try_local_write(&set, loc.slot) {
                 let result = set.delete(&loc, delete).await;
                 if set.is_final_result(loc.slot, &result) {
                     return result;
                 }
             }
             match self
-                .dispatch(set, &loc, KeyOp::Delete(Box::new(delete.clone())))
+                .dispatch(&set, &loc, KeyOp::Delete(Box::new(delete.clone())))
                 .await?
             {
                 ForwardedResponse::Deleted(deleted) => Ok(deleted),
@@ -529,7 +536,7 @@ impl Store {
         context: Option<EventContext>,
     ) -> Result<VersionId, Error> {
         let (loc, set) = self.locate_object(bucket, key).await?;
-        if let Some(_permit) = self.try_local_write(set, loc.slot) {
+        if let Some(_permit) = self.try_local_write(&set, loc.slot) {
             let result = set
                 .update_metadata(&loc, version, &update, context.as_ref())
                 .await;
@@ -539,7 +546,7 @@ impl Store {
         }
         match self
             .dispatch(
-                set,
+                &set,
                 &loc,
                 KeyOp::UpdateMetadata(version, update, context.map(Box::new)),
             )
@@ -557,8 +564,8 @@ impl Store {
     /// [`Error::Unavailable`] if any set lacks a read quorum.
     pub fn list<'a>(&'a self, request: &'a ListRequest) -> BoxFuture<'a, Result<ListPage, Error>> {
         Box::pin(async move {
-            self.list_across_pools(|sets| async move {
-                list(&sets, &self.key_locator(request.bucket), request).await
+            self.list_across_pools(|parts| async move {
+                list(&parts, &self.key_locator(request.bucket), request).await
             })
             .await
         })
@@ -574,8 +581,8 @@ impl Store {
         request: &'a VersionsRequest,
     ) -> BoxFuture<'a, Result<VersionsPage, Error>> {
         Box::pin(async move {
-            self.list_across_pools(|sets| async move {
-                list_versions(&sets, &self.key_locator(request.keys.bucket), request).await
+            self.list_across_pools(|parts| async move {
+                list_versions(&parts, &self.key_locator(request.keys.bucket), request).await
             })
             .await
         })
@@ -585,9 +592,9 @@ impl Store {
     /// lock.
     pub fn locked_keys(&self) -> Vec<(BucketId, ObjectKey, Duration)> {
         let locked = self
-            .sets
+            .pools
             .iter()
-            .flat_map(|set| set.leaseholder.client_locks());
+            .flat_map(|pool| pool.leaseholder.client_locks());
         let key = |(record_key, since): (Arc<RecordKey>, Instant)| {
             let (bucket, key, _) = locate_record(self.deployment, &record_key)?;
             Some((bucket, key, since.elapsed()))
@@ -609,10 +616,10 @@ impl Store {
                 },
                 set,
             ) = self.locate_object(bucket, key).await?;
-            let record = fetch_record(set, &record_key, slot, &header).await?;
+            let record = fetch_record(&set, &record_key, slot, &header).await?;
             let metadata = ObjectMetadata::decode(&record.metadata)?;
             Ok(StoredVersion::new(
-                set,
+                &set,
                 &KeyRef { record_key, slot },
                 header,
                 metadata,

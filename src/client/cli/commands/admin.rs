@@ -14,8 +14,10 @@ pub(super) mod jobs;
 pub(crate) mod key_info;
 pub(crate) mod keys;
 mod kms;
+mod layout;
 mod node_ca;
 mod operations;
+mod parity;
 pub(crate) mod policies;
 mod pools;
 mod prometheus;
@@ -104,6 +106,12 @@ pub(crate) enum AdminCommand {
     /// List, revert or delete object versions that heal cannot repair.
     #[command(subcommand)]
     Damage(damage::DamageCommand),
+    /// Add, drain and remove nodes and drives without a restart.
+    #[command(subcommand)]
+    Layout(layout::LayoutCommand),
+    /// Change the parity of stored objects.
+    #[command(subcommand)]
+    Parity(parity::ParityCommand),
     /// Show the status of pools, decommission a pool, or abandon a lost one.
     #[command(alias = "decom")]
     Decommission(pools::DecommissionArgs),
@@ -155,6 +163,8 @@ impl AdminCommand {
             Self::Node(command) => command.run(session).await,
             Self::Heal(heal) => heal.run(session).await,
             Self::Damage(command) => command.run(session).await,
+            Self::Parity(command) => command.run(session).await,
+            Self::Layout(command) => command.run(session).await,
             Self::Decommission(decommission) => decommission.run(session).await,
             Self::Rebalance(rebalance) => rebalance.run(session).await,
             Self::Cluster(cluster) => cluster.run(session).await,

@@ -41,13 +41,7 @@ pub(super) enum Grouping {
 }
 
 impl Grouping {
-    fn new(drives: &[Arc<dyn Drive>], fallback: PeerFallback, history: &History) -> Self {
-        // A forced recovery does not use the peers, but must read the drives as the server did.
-        let has_peers = matches!(fallback, PeerFallback::Available | PeerFallback::Required)
-            || history
-                .changes
-                .keys()
-                .any(|group| *group >= FIRST_DRIVE_GROUP);
+    fn new(drives: &[Arc<dyn Drive>], has_peers: bool) -> Self {
         if has_peers && drives.len() == 2 && groups_of(Self::ByPool, drives).len() == 1 {
             Self::ByDrive
         } else {
@@ -121,10 +115,11 @@ impl History {
 }
 
 /// The drives that the mirror neither writes nor counts.
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(super) struct Exclusions {
+    has_peers: bool,
     pub(super) grouping: Grouping,
-    drives: Drives,
+    pub(super) drives: Drives,
     history: History,
     retry_at: Option<Instant>,
     /// Whether the snapshot needs chunks, so that a full group cannot be readmitted.
@@ -247,8 +242,15 @@ impl Exclusions {
         let read = |scan: &Vec<RawRecord>| History::read(scan, cipher);
         let histories: Vec<History> = scans.iter().flatten().filter_map(read).collect();
         let history = histories.iter().fold(History::default(), History::merge);
-        let grouping = Grouping::new(drives, *fallback, &history);
+        // A forced recovery does not use the peers, but must read the drives as the server did.
+        let has_peers = matches!(fallback, PeerFallback::Available | PeerFallback::Required)
+            || history
+                .changes
+                .keys()
+                .any(|group| *group >= FIRST_DRIVE_GROUP);
+        let grouping = Grouping::new(drives, has_peers);
         let mut this = Self {
+            has_peers,
             grouping,
             history,
             ..Self::default()
@@ -276,6 +278,23 @@ impl Exclusions {
             this.keep_only(drives, &working);
         }
         Ok(this)
+    }
+
+    /// Returns the counted drives and the exclusions for new members. Failed pools stay excluded.
+    pub(super) fn regroup(&self, members: Drives) -> (Drives, Self) {
+        let grouping = Grouping::new(&members, self.has_peers);
+        let failed = groups_of(self.grouping, &self.drives);
+        let (drives, counted) = members
+            .into_iter()
+            .partition(|drive| failed.contains(&drive.identity().pool));
+        (
+            counted,
+            Self {
+                grouping,
+                drives,
+                ..self.clone()
+            },
+        )
     }
 
     /// Excludes all other groups, unless none would remain.
@@ -449,7 +468,7 @@ impl Mirror {
         }
     }
 
-    async fn replace_copy(
+    pub(super) async fn replace_copy(
         &self,
         drive: &dyn Drive,
         scan: &[RawRecord],

@@ -393,6 +393,7 @@ async fn learners_replace_offline_voters_until_they_return() {
             drive,
         }],
         slot_owners: Vec::new(),
+        layouts: Default::default(),
     };
     cluster.node(9).propose(bootstrap).await.unwrap();
     let voters = || Vec::from_iter(cluster.node(9).voters());

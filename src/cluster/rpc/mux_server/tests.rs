@@ -88,6 +88,7 @@ fn valid_requests() -> [Op; 4] {
             record_key: record_key(),
             selector: Some(VersionSelector::CreatedAt(seq).into()),
             omit_large_frames: true,
+            membership: 7,
         }),
         Op::MarkCommitted(proto::MarkCommittedRequest { target, watermarks }),
         Op::Discard(proto::DiscardRequest {

@@ -10,8 +10,8 @@ use super::body::{
 };
 use crate::{
     access, access_keys as keys, advisor, batch, buckets, bulk, config, damage, diagnostics,
-    events, fault_map, heal, history, iam, iam_archive, info, jobs, kms, lifecycle, links, node_ca,
-    pools, replication, service, speed_test, standby, tenants, update,
+    events, fault_map, heal, history, iam, iam_archive, info, jobs, kms, layout, lifecycle, links,
+    node_ca, parity, pools, replication, service, speed_test, standby, tenants, update,
 };
 
 type ByName<T> = BTreeMap<String, T>;
@@ -438,6 +438,29 @@ pub(super) const ROUTES: &[Route] = routes! {
         GET "node-ca/status" ["ServerInfo"], Empty => node_ca::NodeCaStatus;
         /// Starts a rotation of the node CA. Returns 409 during a rotation. Only for root.
         POST "node-ca/rotate" [] "revokeSessions=boolean", Empty => node_ca::NodeCaStatus;
+    }
+
+    "Layout" {
+        /// Describes the drives and moves of one pool, or of all pools in use.
+        GET "layout/status" ["ServerInfo Decommission"] "pool=integer",
+            Empty => Vec<layout::LayoutStatus>;
+        /// Registers spare or witness drives, and their nodes. Only for root.
+        POST "layout/add" [], layout::LayoutAddition => Empty;
+        /// Returns the effect of a change without making it.
+        POST "layout/plan" ["Decommission"], layout::LayoutEdits => layout::LayoutPlan;
+        /// Plans a change and starts its moves. Needs `force` if it lowers fault tolerance.
+        POST "layout/apply" ["Decommission"] "force=boolean",
+            layout::LayoutEdits => layout::LayoutPlan;
+        /// Drops the remaining moves.
+        POST "layout/cancel" ["Decommission"] "pool=integer", Empty => Empty;
+        /// Removes unused drives permanently. With `force`, which only root may set, it removes
+        /// offline drives that still hold data.
+        POST "layout/remove" ["Decommission"] "force=boolean", layout::LayoutRemoval => Empty;
+        /// Describes the parity of the stored objects in each pool in use.
+        GET "parity/status" ["ServerInfo ConfigUpdate"], Empty => Vec<parity::ParityStatus>;
+        /// Starts to give all stored objects the configured parity. Needs `force` to lower it.
+        POST "parity/apply" ["ConfigUpdate"] "force=boolean dry-run=boolean",
+            Empty => Vec<parity::ParityPlan>;
     }
 
     "Pools" {

@@ -16,6 +16,7 @@ use membership::NodeDriveStatus;
 use proto::admin::FactsRequest;
 use s3_types::S3Error;
 use server_host::certs::trust::client_config;
+use server_node::drives::pool_view::PoolView;
 use server_node::drives::sharing::{Position, shared_disks, shared_metadata_disks, space_shares};
 use server_node::fault_tolerance;
 use server_node::reloadable::effective_config;
@@ -133,17 +134,18 @@ impl ClusterAdmin {
         );
         let state = node.cluster_state.view();
         let reports = node.drive_reports();
-        let sets = node.topology.sets.iter();
+        let pools = node.pool_views();
         let drained = state.rollouts.drained.iter();
         let mut facts = Facts {
             now_s: node.cluster_state.now().as_secs(),
             is_cluster: node.admin_client.is_some(),
-            drives: self.drive_facts(&reports),
-            shared_disks: shared_disks(&reports),
-            shared_metadata_disks: shared_metadata_disks(&reports),
-            parities: sets
-                .filter(|set| node.store.is_pool_in_use(set.id.0))
-                .map(|set| (set.id.0, node.classes(set).standard.parity()))
+            drives: self.drive_facts(&pools, &reports),
+            shared_disks: shared_disks(&pools, &reports),
+            shared_metadata_disks: shared_metadata_disks(&pools, &reports),
+            parities: pools
+                .iter()
+                .filter(|pool| node.store.is_pool_in_use(pool.number))
+                .map(|pool| (pool.number, pool.classes.standard.parity()))
                 .collect(),
             reduced_parities: fault_tolerance::reduced_parities(node),
             missing_shards: fault_tolerance::missing_shards(node),
@@ -166,13 +168,26 @@ impl ClusterAdmin {
                     .max(1),
             ..Facts::default()
         };
+        let layouts = state.layouts.iter();
+        for (pool, layout) in layouts.filter(|(pool, _)| node.store.is_pool_in_use(**pool)) {
+            facts
+                .unreported_nodes
+                .extend(self.unreported_nodes(layout, &state));
+            let spares = layout
+                .present_drives()
+                .filter(|(_, entry)| entry.role == layout::DriveRole::Spare);
+            let spares = spares.filter_map(|(drive, _)| node.topology.drive(*pool, drive));
+            facts
+                .spare_drives
+                .extend(spares.map(|handle| self.drive_name(handle)));
+        }
         let mut live = self.live_nodes();
         for (id, address) in self.addresses() {
             if let Some(Ok(reported)) = responses.remove(&address) {
                 facts.nodes.insert(address, reported);
             } else if let Some(status) = live.remove(&id) {
                 facts.unresponsive_nodes.insert(address, status.faults);
-            } else {
+            } else if !node.cluster_state.is_absent(id.as_u64()) {
                 facts.offline_nodes.push(address);
             }
         }
@@ -189,13 +204,17 @@ impl ClusterAdmin {
             .ok()
     }
 
-    fn drive_facts(&self, reports: &[NodeDriveStatus]) -> BTreeMap<Position, DriveFacts> {
+    fn drive_facts(
+        &self,
+        pools: &[PoolView],
+        reports: &[NodeDriveStatus],
+    ) -> BTreeMap<Position, DriveFacts> {
         let shares = space_shares(reports);
         let live = self.live_nodes();
-        let handles = self.node.topology.handles();
+        let handles = pools.iter().flat_map(PoolView::undrained_drives);
         handles
-            .filter(|handle| live.contains_key(&handle.node()))
-            .map(|handle| {
+            .filter(|(_, handle)| live.contains_key(&handle.node()))
+            .map(|(_, handle)| {
                 let identity = handle.identity();
                 let position = (identity.pool, identity.set, identity.drive_index);
                 let share = shares.get(&position).copied().unwrap_or_default();

@@ -215,7 +215,7 @@ pub(super) async fn records_by_drive(
     let found =
         found.map_err(|error| S3Error::new(ErrorCode::ServiceUnavailable, error.to_string()))?;
     let with_name = |DriveInspection { drive, records }| {
-        let handle = admin.node.topology.handle(drive.0, drive.1)?;
+        let handle = admin.node.topology.drive(drive.0, drive.1)?;
         Some((admin.drive_name(handle), records))
     };
     Ok(found.into_iter().filter_map(with_name).collect())

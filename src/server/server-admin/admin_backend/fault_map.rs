@@ -1,6 +1,6 @@
 //! The fault-tolerance map: what still works if the given drives or nodes fail.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
 
 use admin_api::response::{AdminResponse, json_response};
 use admin_api::{AdminContext, AssumedFailures, FaultMapRequest, invalid_argument};
@@ -10,8 +10,11 @@ use auth::Action;
 use drive::{Drive, Status};
 use s3_types::S3Error;
 use server_node::drives::drive_handle::DriveHandle;
+use server_node::drives::pool_view::PoolView;
 use server_node::drives::sharing::{drives_per_disk, space_shares};
 use server_node::fault_tolerance;
+use server_telemetry::health::SetHealth;
+use server_telemetry::router::MonitoredNode;
 use types::ObjectKey;
 
 use super::ClusterAdmin;
@@ -28,22 +31,15 @@ pub(super) async fn handle(
     if let Some((bucket, key)) = request.object {
         mark_object(&mut map, &bucket, key, admin, ctx).await?;
     }
-    let mut is_healthy = true;
-    for set in map.sets.iter().filter(|set| set.in_use) {
-        // Every drive stores a shard of each object, so the smallest one is the limit.
-        let usable = |bytes: fn(&MapDrive) -> u64| {
-            let reporting = set.drives.iter().filter(|drive| drive.total_bytes > 0);
-            let usable = reporting.clone().map(bytes).min().unwrap_or(0) * set.data as u64;
-            // Offline drives add nothing: they may share a file system that is already counted.
-            usable / set.drives.len() as u64 * reporting.count() as u64
-        };
-        map.usable_bytes += usable(|drive| drive.total_bytes);
-        map.usable_free_bytes += usable(|drive| drive.free_bytes);
-        is_healthy &= set
-            .drives
-            .iter()
-            .all(|drive| drive.state == "online" && !drive.assumed_failed);
-    }
+    let drives = map
+        .sets
+        .iter()
+        .filter(|set| set.in_use)
+        .flat_map(|set| &set.drives);
+    let is_healthy = drives
+        .filter(|drive| !drive.unused)
+        .all(|drive| drive.state == "online" && !drive.assumed_failed)
+        && admin.node.health().sets.iter().all(SetHealth::is_complete);
     let (status, summary) = summarize(map.tolerance, map.drives_per_disk, is_healthy);
     json_response(&FaultMap {
         status: status.to_owned(),
@@ -65,7 +61,7 @@ impl ClusterAdmin {
         let (tolerance, by_set) = fault_tolerance::simulate(node, &is_failed, stops_node);
         let reports = node.drive_reports();
         let space = space_shares(&reports);
-        let describe_drive = |handle: &Arc<DriveHandle>| {
+        let describe_drive = |handle: &DriveHandle, holds_data: bool| {
             let at = handle.identity();
             let state = state_name(&handle.status());
             let space = space.get(&(at.pool, at.set, at.drive_index)).copied();
@@ -76,29 +72,47 @@ impl ClusterAdmin {
                 path: handle.path().display().to_string(),
                 state: state.to_owned(),
                 assumed_failed: is_failed(handle),
+                unused: !holds_data,
                 total_bytes: space.total,
                 free_bytes: space.free,
                 holds_object: None,
             }
         };
-        let sets = node.topology.sets.iter().zip(by_set);
-        let sets = sets.map(|(set, tolerance)| MapSet {
-            pool: set.id.0,
-            set: set.id.1,
-            data: node.classes(set).standard.data(),
-            parity: node.classes(set).standard.parity(),
-            in_use: node.store.is_pool_in_use(set.id.0),
-            read: tolerance.read,
-            write: tolerance.write,
-            drives: set.drives.iter().map(describe_drive).collect(),
-        });
-        FaultMap {
+        let pools = node.pool_views();
+        let mut map = FaultMap {
             tolerance,
             nodes,
-            drives_per_disk: drives_per_disk(&reports),
-            sets: sets.collect(),
+            drives_per_disk: drives_per_disk(&pools, &reports),
             ..FaultMap::default()
+        };
+        for pool in &pools {
+            let in_use = node.store.is_pool_in_use(pool.number);
+            let mut drives = BTreeMap::new();
+            let mut sets = BTreeMap::<u16, Vec<MapDrive>>::new();
+            for (number, handle) in pool.drives() {
+                let drive = describe_drive(handle, pool.rows.holds_data(number));
+                drives.extend((drive.total_bytes > 0).then(|| (number, drive.clone())));
+                sets.entry(handle.identity().set).or_default().push(drive);
+            }
+            if in_use {
+                map.usable_bytes += usable_bytes(pool, |at| Some(drives.get(&at)?.total_bytes));
+                map.usable_free_bytes += usable_bytes(pool, |at| Some(drives.get(&at)?.free_bytes));
+            }
+            for (set, drives) in sets {
+                let tolerance = by_set.get(&(pool.number, set));
+                map.sets.push(MapSet {
+                    pool: pool.number,
+                    set,
+                    data: pool.classes.standard.data(),
+                    parity: pool.classes.standard.parity(),
+                    in_use: in_use && tolerance.is_some(),
+                    read: tolerance.and_then(|tolerance| tolerance.read),
+                    write: tolerance.and_then(|tolerance| tolerance.write),
+                    drives,
+                });
+            }
         }
+        map
     }
 
     fn map_nodes(&self, failures: &AssumedFailures) -> Vec<MapNode> {
@@ -117,6 +131,16 @@ impl ClusterAdmin {
         });
         nodes.collect()
     }
+}
+
+/// Returns the bytes of objects that fit into the `space` of the online drives.
+fn usable_bytes(pool: &PoolView, space: impl Fn(u16) -> Option<u64>) -> u64 {
+    let geometry = pool.classes.standard;
+    let (data, width) = (geometry.data() as u64, geometry.drives() as u64);
+    // Offline drives add nothing: they may share a file system that is already counted.
+    let rows = pool.rows.space_by_row(space);
+    rows.map(|(bytes, online)| bytes * data / width * online as u64)
+        .sum()
 }
 
 fn state_name(status: &Status) -> &'static str {
@@ -184,10 +208,7 @@ fn summarize(
             "Objects are available, but buckets, users and settings cannot be changed.",
         ),
         (Some(read), Some(write), Some(raft)) => {
-            let least = Tolerance {
-                drives: read.drives.min(write.drives).min(raft.drives),
-                nodes: read.nodes.min(write.nodes).min(raft.nodes),
-            };
+            let least = read.intersect(write).intersect(raft);
             let status = if is_healthy { "healthy" } else { "degraded" };
             return (status, describe_margin(least, drives_per_disk));
         }
@@ -196,16 +217,17 @@ fn summarize(
 }
 
 fn describe_margin(tolerance: Tolerance, drives_per_disk: usize) -> String {
-    let Tolerance { drives, nodes } = tolerance;
+    let Tolerance { drives, nodes, .. } = tolerance;
     let caveat = tolerance.shared_disk_caveat(drives_per_disk);
-    let [drives_s, nodes_s] = [drives, nodes].map(|count| if count == 1 { "" } else { "s" });
+    let drives_s = if drives == 1 { "" } else { "s" };
+    let domains = tolerance.describe_domains();
     match (drives, nodes) {
         (0, _) => "The next drive failure can interrupt service.".to_owned(),
         _ if drives_per_disk > drives => format!(
             "No protection against the failure of the disk that {drives_per_disk} drives share."
         ),
         (_, 0) => format!("Can lose {drives} more drive{drives_s}{caveat}."),
-        _ => format!("Can lose {drives} more drive{drives_s} or {nodes} node{nodes_s}{caveat}."),
+        _ => format!("Can lose {drives} more drive{drives_s}{domains}{caveat}."),
     }
 }
 
@@ -215,8 +237,16 @@ mod tests {
 
     #[test]
     fn summary_claims_no_protection_that_a_shared_disk_lacks() {
-        let summary =
-            |drives, nodes, per_disk| describe_margin(Tolerance { drives, nodes }, per_disk);
+        let summary = |drives, nodes, per_disk| {
+            describe_margin(
+                Tolerance {
+                    drives,
+                    nodes,
+                    ..Tolerance::default()
+                },
+                per_disk,
+            )
+        };
         assert_eq!(summary(1, 0, 1), "Can lose 1 more drive.");
         assert_eq!(summary(1, 1, 1), "Can lose 1 more drive or 1 node.");
         assert_eq!(

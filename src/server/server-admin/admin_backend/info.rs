@@ -41,7 +41,10 @@ pub(super) async fn info(
     };
     let (mut info, (targets, facts)) = tokio::join!(server_info(admin, ctx), targets_and_facts);
     info.fault_tolerance = Some(fault_tolerance::remaining(&admin.node));
-    info.drives_per_disk = Some(drives_per_disk(&admin.node.drive_reports()));
+    info.drives_per_disk = Some(drives_per_disk(
+        &admin.node.pool_views(),
+        &admin.node.drive_reports(),
+    ));
     info.advisor = Some(report_for_caller(facts, &info.services.ldap, ctx));
     add_event_targets(&mut info, targets);
     info.available_version = admin.updater.available_version().await;

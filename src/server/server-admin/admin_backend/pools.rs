@@ -8,6 +8,7 @@ use admin_types::pools::{
 };
 use cluster_state::{Command, PoolChange, RelocationStats};
 use s3_types::S3Error;
+use server_node::cluster::is_pool_empty;
 use server_node::local_node::LocalNode;
 use server_node::rebalance;
 
@@ -191,7 +192,7 @@ fn describe(index: usize, pool: &Pool, admin: &ClusterAdmin, ctx: &AdminContext)
         start_size: free.saturating_sub(moved.bytes),
         objects_decommissioned: moved.objects,
         bytes_decommissioned: moved.bytes,
-        complete: state.is_decommissioned(pool.number),
+        complete: state.abandoned.contains(&pool.number) || is_pool_empty(&admin.node, pool.number),
         ..DecommissionProgress::default()
     };
     PoolStatus {

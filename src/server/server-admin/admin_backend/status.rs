@@ -103,7 +103,11 @@ impl ClusterAdmin {
 
     /// Returns a node's client address.
     pub(super) fn address(&self, node: NodeId) -> String {
-        let configured = self.config.nodes.get(&node).map(ToString::to_string);
+        let configured = self
+            .node
+            .topology
+            .address(node)
+            .map(|address| address.to_string());
         let listen_address = || self.node.listening.first().map(ToString::to_string);
         configured.or_else(listen_address).unwrap_or_default()
     }
@@ -122,14 +126,15 @@ impl ClusterAdmin {
     /// Returns the pools in order.
     pub(super) fn pools(&self) -> Vec<Pool> {
         let mut pools: BTreeMap<u16, Pool> = BTreeMap::new();
-        for set in &self.node.topology.sets {
+        for set in self.node.topology.sets() {
+            let classes = self.node.store.classes(set.id.0).unwrap_or(set.classes);
             let pool = pools.entry(set.id.0).or_insert_with(|| Pool {
                 number: set.id.0,
                 args: set.pattern.clone(),
                 sets: 0,
                 drives: set.drives.len(),
-                standard: self.node.classes(set).standard,
-                reduced: self.node.classes(set).reduced,
+                standard: classes.standard,
+                reduced: classes.reduced,
             });
             pool.sets += 1;
         }
@@ -142,13 +147,14 @@ impl ClusterAdmin {
         let mut reports = self.live_nodes();
         let shares = space_shares(&self.node.drive_reports());
         let mut drives: BTreeMap<NodeId, Vec<Drive>> = BTreeMap::new();
-        let numbers: BTreeSet<u16> = topology.sets.iter().map(|set| set.id.0).collect();
-        for set in &topology.sets {
+        let numbers: BTreeSet<u16> = topology.sets().iter().map(|set| set.id.0).collect();
+        for set in topology.sets() {
             let pool = numbers
                 .iter()
                 .take_while(|number| **number < set.id.0)
                 .count();
-            for (index, handle) in set.drives.iter().enumerate() {
+            let handles = set.drives.iter().enumerate();
+            for (index, handle) in handles.filter(|(_, handle)| !handle.is_removed()) {
                 let reported = reports.get(&handle.node());
                 let reported = reported.map_or(&[][..], |status| &status.drives);
                 let drive = self.drive(set, pool, index, reported, &shares);
@@ -188,11 +194,10 @@ impl ClusterAdmin {
             .map(|handle| handle.drive.clone());
         let known = known.filter(|drive| !drive.is_empty());
         let path = handle.path().display().to_string();
-        let node = self.config.nodes.get(&handle.node());
-        let node = node.map_or_else(String::new, |node| format!("{}://{node}", node.scheme));
+
         Drive {
             position: (pool, usize::from(set.id.1), index),
-            endpoint: format!("{node}{path}"),
+            endpoint: self.node.topology.endpoint(handle),
             path,
             // Prefer the assigned ID, because a missing drive cannot report its own.
             id: known

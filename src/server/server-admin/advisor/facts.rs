@@ -20,6 +20,9 @@ pub(crate) struct Facts {
     pub(crate) unresponsive_nodes: BTreeMap<String, Vec<String>>,
     pub(crate) offline_nodes: Vec<String>,
     pub(crate) drained_nodes: Vec<String>,
+    /// The nodes that a restored layout waits for.
+    pub(crate) unreported_nodes: BTreeSet<String>,
+    pub(crate) spare_drives: Vec<String>,
     /// The drives of the live nodes.
     pub(crate) drives: BTreeMap<Position, DriveFacts>,
     pub(crate) shared_disks: Vec<SharedDisk>,
@@ -28,8 +31,8 @@ pub(crate) struct Facts {
     pub(crate) parities: BTreeMap<u16, usize>,
     /// The lowest stored parity of each pool in which it is less than that.
     pub(crate) reduced_parities: BTreeMap<u16, usize>,
-    /// The most shards that an object lacks, by pool and set.
-    pub(crate) missing_shards: BTreeMap<(u16, u16), usize>,
+    /// The most shards that an object lacks, by pool.
+    pub(crate) missing_shards: BTreeMap<u16, usize>,
     /// Why the layout tolerates no node failure.
     pub(crate) layout_warning: Option<&'static str>,
     /// `None` after a timeout.

@@ -81,9 +81,11 @@ impl Facts {
     }
 
     fn share_disk(&mut self, drives: u8) {
+        let shards = [(0, drives.into())].into();
         let drives = (0..drives).map(|index| (0, 0, index)).collect();
         self.shared_disks.push(SharedDisk {
             name: "sda".into(),
+            shards,
             drives,
         });
     }
@@ -131,7 +133,7 @@ const CASES: &[Case] = &[
         facts.node().heal.unhealed = 1
     }),
     (Check::ObjectsDegraded, |facts| {
-        facts.missing_shards = [((0, 0), 1)].into()
+        facts.missing_shards = [(0, 1)].into()
     }),
     (Check::HealPending, |facts| {
         facts.node().heal.degraded = true
@@ -179,6 +181,18 @@ const CASES: &[Case] = &[
     (Check::DriveFilling, |facts| facts.drive().used_percent += 1),
     (Check::DriveSlow, |facts| {
         facts.node().drive_latencies = [("/d".into(), SLOW_DRIVE_LATENCY)].into()
+    }),
+    (Check::ReprotectionBlocked, |facts| {
+        facts.node().layouts.entry(0).or_default().repair_blocker = Some("cause; remedy".into())
+    }),
+    (Check::LayoutUnconfirmed, |facts| {
+        facts.unreported_nodes = ["c".into()].into()
+    }),
+    (Check::SpaceUnused, |facts| {
+        facts.spare_drives.push("a/e".into())
+    }),
+    (Check::SpaceUnused, |facts| {
+        facts.node().layouts.entry(0).or_default().gain_percent = 10
     }),
     (Check::SharedDiskExceedsParity, |facts| facts.share_disk(3)),
     (Check::SharedDisk, |facts| facts.share_disk(2)),

@@ -55,7 +55,7 @@ impl Updater {
         let topology = &self.node.topology;
         let store = &self.node.store;
         let sets = topology
-            .sets
+            .sets()
             .iter()
             .filter(|set| store.is_pool_in_use(set.id.0));
         let drives = sets.flat_map(|set| &set.drives);
@@ -81,7 +81,7 @@ impl Updater {
         cluster_state.peers().into_iter().chain([own]).collect()
     }
 
-    /// Queries all live nodes.
+    /// Queries all live nodes. Omits offline nodes that are drained or have never started.
     pub(crate) async fn observe(&self, state: &RolloutState) -> Observation {
         let leader = self.leader();
         let own_id = self.node.cluster_state.node();
@@ -119,7 +119,9 @@ impl Updater {
                 )
             }
         };
-        let nodes = join_all(self.addresses().into_iter().map(observe)).await;
+        let mut addresses = self.addresses();
+        addresses.retain(|id, _| live.contains(id) || !self.node.cluster_state.is_absent(*id));
+        let nodes = join_all(addresses.into_iter().map(observe)).await;
         Observation {
             leader,
             nodes: nodes.into_iter().collect(),

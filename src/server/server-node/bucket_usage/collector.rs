@@ -1,10 +1,10 @@
-//! Sums the usage counters of all erasure sets. Only the Raft leader does this.
+//! Sums the usage counters of all slots. Only the Raft leader does this.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_state::{ClusterState, Pools};
+use cluster_state::{ClusterState, Pools, State};
 use drive::UsageCounters;
 use futures_util::future::{BoxFuture, join, join_all};
 use maintenance::LocalCheckpoint;
@@ -15,7 +15,8 @@ use tokio::time::{Instant, sleep};
 use types::{NodeId, Timestamp};
 
 use super::UsageSnapshot;
-use super::drives::{SetId, SetUsage, report_drive_usage};
+use super::drives::{GroupUsage, report_drive_usage};
+use super::groups::{PositionHistory, ServedSlots, SlotGroup};
 use crate::drives::discovery::Topology;
 use crate::node_admin_client::NodeAdminClient;
 
@@ -23,10 +24,15 @@ use crate::node_admin_client::NodeAdminClient;
 const ROUND_INTERVAL: Duration = Duration::from_secs(2);
 /// Added to the pause for each bucket, because a round reads the counters of all of them.
 const PAUSE_PER_BUCKET: Duration = Duration::from_micros(200);
-/// Limit on buckets times erasure sets in one response. Each takes less than 400 bytes.
+/// The pause is at least this multiple of the time spent reading counters. When moves change the
+/// groups, the drives sum the slots of every bucket again.
+const PAUSE_PER_READ_TIME: u32 = 3;
+/// Limit on that pause, because the time may have been spent waiting for a failed node.
+const MAX_PAUSE_FOR_READS: Duration = Duration::from_secs(10);
+/// Limit on buckets times groups in one response. Each takes less than 400 bytes.
 const COUNTERS_PER_RESPONSE: usize = 4096;
 /// Metadata key under which the drives store a snapshot. It is used after a restart, until the
-/// counters of all sets are available.
+/// counters of all slots are available.
 const CHECKPOINT_KEY: &str = "usage/snapshot";
 /// Minimum time between two checkpoints, which are written to every drive.
 const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(300);
@@ -41,8 +47,30 @@ struct RoundInputs {
     versions: BTreeMap<NodeId, u64>,
     /// The sorted IDs of all buckets.
     buckets: Vec<u64>,
-    /// The sets that can contain data.
-    sets: Vec<SetId>,
+    /// The slots of the pools that can contain data.
+    groups: Vec<SlotGroup>,
+}
+
+impl RoundInputs {
+    /// Returns the number of buckets per request.
+    fn page_len(&self) -> usize {
+        let group_counts = self.versions.keys().map(|node| {
+            let has_node = |group: &&SlotGroup| group.drives.iter().any(|drive| drive.0 == *node);
+            self.groups.iter().filter(has_node).count()
+        });
+        (COUNTERS_PER_RESPONSE / group_counts.fold(1, usize::max)).max(1)
+    }
+}
+
+/// What a round counts.
+struct RoundScope<'a> {
+    /// The sorted IDs of all buckets.
+    buckets: Vec<u64>,
+    /// The pools that can contain data.
+    pools: BTreeSet<u16>,
+    history: &'a PositionHistory,
+    /// Reads the newest layouts.
+    read_layouts: &'a (dyn Fn() -> ServedSlots + Sync),
 }
 
 /// The state that is kept between rounds.
@@ -52,17 +80,18 @@ struct Collector {
     inputs: Option<RoundInputs>,
     /// The time until which the published snapshot includes all changes.
     until: Option<Instant>,
+    /// How long the last round waited for counters.
+    read_time: Duration,
 }
 
 impl Collector {
-    /// Updates the snapshot. It stays unchanged, and `None` is returned, if no drive of some set
+    /// Updates the snapshot. It stays unchanged, and `None` is returned, if no drive of some row
     /// reports its counters.
     ///
     /// A node that fails to respond gets no further requests, so it delays the round only once.
     async fn run_round<F: Future<Output = Responses>>(
         &mut self,
-        buckets: Vec<u64>,
-        sets: Vec<SetId>,
+        scope: RoundScope<'_>,
         mut nodes: Vec<NodeId>,
         query: impl Fn(Vec<NodeId>, DriveUsageRequest) -> F,
         sender: &watch::Sender<UsageSnapshot>,
@@ -71,13 +100,20 @@ impl Collector {
         let started = Instant::now();
         let versions = query(nodes, DriveUsageRequest::default()).await;
         nodes = versions.keys().copied().collect();
+        let reporting = Vec::from_iter(versions.iter().flat_map(|(node, response)| {
+            response.drives.iter().map(|drive| (*node, drive.into()))
+        }));
+        let mut groups = Vec::new();
+        for pool in scope.pools {
+            groups.extend(scope.history.plan_groups(pool.into(), &reporting)?);
+        }
         let versions = versions.into_iter();
         let inputs = RoundInputs {
             versions: versions
                 .map(|(node, response)| (node, response.version))
                 .collect(),
-            buckets,
-            sets,
+            buckets: scope.buckets,
+            groups,
         };
         if self.inputs.as_ref() == Some(&inputs) {
             self.until = Some(started);
@@ -87,17 +123,21 @@ impl Collector {
         let mut totals = BTreeMap::new();
         let mut lag = Duration::ZERO;
         let mut lowest_parity = BTreeMap::new();
-        let page_len = (COUNTERS_PER_RESPONSE / inputs.sets.len().max(1)).max(1);
-        for page in inputs.buckets.chunks(page_len) {
+        let reading_since = Instant::now();
+        for page in inputs.buckets.chunks(inputs.page_len()) {
             let request = DriveUsageRequest {
                 first_bucket: *page.first()?,
                 end_bucket: page.last()?.saturating_add(1),
+                groups: inputs.groups.iter().map(SlotGroup::to_proto).collect(),
+                stored_bytes_pool: None,
             };
             let responses = query(nodes, request).await;
+            self.read_time = reading_since.elapsed();
             nodes = responses.keys().copied().collect();
             totals.extend(page.iter().map(|id| (*id, UsageCounters::default())));
-            for set in &inputs.sets {
-                let usage = merge_reports(*set, &responses)?;
+            let served = (scope.read_layouts)();
+            for (index, group) in (0..).zip(&inputs.groups) {
+                let usage = merge_reports(index, group, &served, &responses)?;
                 lag = lag.max(usage.lag);
                 let existing = usage
                     .buckets
@@ -105,10 +145,10 @@ impl Collector {
                     .filter(|(id, _)| totals.contains_key(*id));
                 let counts = existing.flat_map(|(_, counters)| (0..).zip(counters.parities));
                 for (parity, _) in counts.filter(|(_, count)| *count > 0) {
-                    let lowest: &mut u32 = lowest_parity.entry(set.0.into()).or_insert(parity);
+                    let lowest: &mut u32 = lowest_parity.entry(group.pool).or_insert(parity);
                     *lowest = parity.min(*lowest);
                 }
-                add_set(&mut totals, usage);
+                add_group(&mut totals, usage);
             }
         }
         // A drive that becomes busy reports its last flush, which can precede the last round.
@@ -121,26 +161,31 @@ impl Collector {
                 ..snapshot
             });
             let is_complete = lag.is_zero() && nodes.len() == inputs.versions.len();
-            *self = Self {
-                inputs: is_complete.then_some(inputs),
-                until,
-            };
+            self.inputs = is_complete.then_some(inputs);
+            self.until = until;
         }
         Some(())
     }
 }
 
-/// Combines what all nodes report about one set.
-fn merge_reports(set_id: SetId, responses: &Responses) -> Option<SetUsage> {
-    let (pool, set) = set_id;
-    let reports = responses.values().flat_map(|response| &response.sets);
-    let reports =
-        reports.filter(|report| (report.pool, report.set) == (u32::from(pool), u32::from(set)));
-    SetUsage::merge(&reports.map(SetUsage::from_proto).collect::<Vec<_>>())
+/// Combines the usable reports about the group with this index. `served` must have been read after
+/// the responses arrived.
+fn merge_reports(
+    index: u32,
+    group: &SlotGroup,
+    served: &ServedSlots,
+    responses: &Responses,
+) -> Option<GroupUsage> {
+    let reports = responses
+        .iter()
+        .filter(|(node, _)| group.is_served_by(**node, served))
+        .filter_map(|(_, response)| response.groups.get(&index))
+        .filter(|report| group.is_settled || report.lag_ns == 0);
+    GroupUsage::merge(&reports.map(GroupUsage::from_proto).collect::<Vec<_>>())
 }
 
-/// Adds a set's usage to the buckets in `totals`. Any others have been deleted.
-fn add_set(totals: &mut BTreeMap<u64, UsageCounters>, usage: SetUsage) {
+/// Adds a group's usage to the buckets in `totals`. Any others have been deleted.
+fn add_group(totals: &mut BTreeMap<u64, UsageCounters>, usage: GroupUsage) {
     for (id, mut counters) in usage.buckets {
         // Removing the parts of a closed upload may have to wait for an offline drive.
         if counters.uploads == 0 {
@@ -150,18 +195,25 @@ fn add_set(totals: &mut BTreeMap<u64, UsageCounters>, usage: SetUsage) {
     }
 }
 
-/// Returns the sets that can contain data, or `None` if this node was started without some of them.
-fn sets_in_use(topology: &Topology, pools: &Pools) -> Option<Vec<SetId>> {
+/// Returns the pools that can contain data.
+fn pools_in_use(pools: &Pools) -> BTreeSet<u16> {
     let used = pools.slot_owners.iter().chain(pools.relocations.values());
     let mut used: BTreeSet<u16> = used.copied().collect();
     used.extend(pools.slot_owners.is_empty().then_some(0));
-    let sets = topology.sets.iter().map(|set| set.id);
-    let sets = sets.filter(|(pool, _)| used.contains(pool));
-    used.is_subset(&topology.pools()).then(|| sets.collect())
+    used
+}
+
+fn served_slots(state: &State) -> ServedSlots {
+    ServedSlots::new(
+        state
+            .layouts
+            .iter()
+            .map(|(pool, layout)| (*pool, &**layout)),
+    )
 }
 
 /// Sends a request to this node and to `nodes`.
-async fn query_nodes(
+pub(super) async fn query_nodes(
     topology: &Topology,
     admin_client: Option<&NodeAdminClient>,
     nodes: Vec<NodeId>,
@@ -172,6 +224,7 @@ async fn query_nodes(
         if let Some(client) = admin_client
             && node != topology.node_id
         {
+            let request = request.clone();
             calls.push(async move { (node, client.call(node, request).await) });
         }
     }
@@ -182,7 +235,7 @@ async fn query_nodes(
 }
 
 /// Returns the other nodes that gossip reports as live.
-fn live_peers(admin_client: Option<&NodeAdminClient>) -> Vec<NodeId> {
+pub(super) fn live_peers(admin_client: Option<&NodeAdminClient>) -> Vec<NodeId> {
     let peers = admin_client
         .into_iter()
         .flat_map(NodeAdminClient::live_peers);
@@ -210,12 +263,14 @@ pub fn run_collector(
         let mut is_first_round = true;
         let mut saved_at = Instant::now();
         let mut checkpoint = LocalCheckpoint::<UsageSnapshot>::load(&store, CHECKPOINT_KEY).await;
+        let read_layouts = || served_slots(&cluster_state.view());
+        let mut history = PositionHistory::new(read_layouts(), Instant::now());
         loop {
             let state = cluster_state.view();
             let mut pause = ROUND_INTERVAL;
-            if (admin_client.is_none() || cluster_state.is_leader())
-                && let Some(sets) = sets_in_use(&topology, &state.pools)
-            {
+            // Followers track this too, because they can become the leader during a move.
+            history.update(served_slots(&state), Instant::now());
+            if admin_client.is_none() || cluster_state.is_leader() {
                 let buckets = state.buckets.values().map(|bucket| bucket.id().as_u64());
                 let mut buckets: Vec<u64> = buckets.collect();
                 buckets.sort_unstable();
@@ -223,9 +278,17 @@ pub fn run_collector(
                 let client = admin_client.as_ref();
                 let query = |nodes, request| query_nodes(&topology, client, nodes, request);
                 let peers = live_peers(client);
+                let scope = RoundScope {
+                    buckets,
+                    pools: pools_in_use(&state.pools),
+                    history: &history,
+                    read_layouts: &read_layouts,
+                };
                 collector
-                    .run_round(buckets, sets, peers, query, &sender, cluster_state.now())
+                    .run_round(scope, peers, query, &sender, cluster_state.now())
                     .await;
+                let read_time = std::mem::take(&mut collector.read_time);
+                pause = pause.max((read_time * PAUSE_PER_READ_TIME).min(MAX_PAUSE_FOR_READS));
             } else {
                 collector = Collector::default();
             }
@@ -253,9 +316,11 @@ pub fn run_collector(
 mod tests {
     use std::cell::{Cell, RefCell};
 
+    use layout::Layout;
     use types::BucketId;
 
     use super::*;
+    use crate::bucket_usage::groups::DriveName;
 
     /// What a node reports about bucket 1: set number, drives, lag in seconds, bytes.
     type Report = (u16, u32, u64, u64);
@@ -265,47 +330,66 @@ mod tests {
         sender: watch::Sender<UsageSnapshot>,
         /// Requests for counters, as opposed to versions.
         reads: Cell<usize>,
+        history: PositionHistory,
+        /// The layout at the time of the responses.
+        layout: Layout,
     }
 
     impl Leader {
         fn new() -> Self {
+            let layout = Layout::new(8, 0..16);
             Self {
                 collector: Collector::default(),
                 sender: watch::Sender::new(UsageSnapshot::default()),
                 reads: Cell::new(0),
+                history: PositionHistory::new(ServedSlots::new([(0, &layout)]), Instant::now()),
+                layout,
             }
         }
 
         /// Runs a round over two sets, with one node per report. Returns the bytes in bucket 1.
         async fn round(&mut self, version: u64, reports: &[Report]) -> u64 {
-            let respond = |(node, &(set, drives, lag, bytes)): (u64, &Report)| {
+            let respond = |node: u32, report: Report, request: &DriveUsageRequest| {
+                let (set, drives, lag, bytes) = report;
                 let counters = UsageCounters {
                     bytes,
                     ..UsageCounters::default()
                 };
-                let usage = SetUsage {
+                let usage = GroupUsage {
                     drives,
                     lag: Duration::from_secs(lag),
                     // Bucket 2 has been deleted.
                     buckets: [(1, counters), (2, counters)].into(),
                 };
-                let sets = vec![usage.into_proto((0, set))];
-                (NodeId::new(node), DriveUsageResponse { version, sets })
+                let drive = DriveName(0, set.into(), node).into_proto();
+                let groups = (0..)
+                    .zip(&request.groups)
+                    .filter(|(_, group)| group.drives.contains(&drive));
+                let response = DriveUsageResponse {
+                    version,
+                    groups: groups
+                        .map(|(index, _)| (index, usage.clone().into_proto()))
+                        .collect(),
+                    drives: vec![drive],
+                };
+                (NodeId::new(node.into()), response)
             };
             let query = |_: Vec<NodeId>, request: DriveUsageRequest| {
                 let is_read = request.first_bucket < request.end_bucket;
                 self.reads.set(self.reads.get() + usize::from(is_read));
-                std::future::ready((0..).zip(reports).map(respond).collect())
+                let responses = (0..)
+                    .zip(reports)
+                    .map(|(node, report)| respond(node, *report, &request));
+                std::future::ready(responses.collect())
+            };
+            let scope = RoundScope {
+                buckets: vec![1, 3],
+                pools: [0].into(),
+                history: &self.history,
+                read_layouts: &|| ServedSlots::new([(0, &self.layout)]),
             };
             self.collector
-                .run_round(
-                    vec![1, 3],
-                    vec![(0, 0), (0, 1)],
-                    Vec::new(),
-                    query,
-                    &self.sender,
-                    Timestamp::default(),
-                )
+                .run_round(scope, Vec::new(), query, &self.sender, Timestamp::default())
                 .await;
             let snapshot = self.sender.borrow();
             let bytes = snapshot.bytes(BucketId::from_u64(1)).version_bytes;
@@ -335,6 +419,25 @@ mod tests {
         sleep(Duration::from_millis(2)).await;
         assert_eq!(leader.round(2, &[(0, 4, 0, 11)]).await, 30);
         assert_eq!(leader.until(), until);
+    }
+
+    #[tokio::test]
+    async fn ignores_drives_that_lose_a_slot_during_the_round() {
+        let mut leader = Leader::new();
+        leader.layout.rows[0].drives[..2].copy_from_slice(&[8, 9]);
+        let reports = [(0, 1, 0, 5), (0, 1, 0, 5), (0, 1, 0, 10), (1, 1, 0, 20)];
+        assert_eq!(leader.round(1, &reports).await, 30);
+    }
+
+    #[tokio::test]
+    async fn ignores_lagging_drives_that_have_just_received_their_slots() {
+        let mut leader = Leader::new();
+        leader.history = PositionHistory::new(ServedSlots::default(), Instant::now());
+        leader
+            .history
+            .update(ServedSlots::new([(0, &leader.layout)]), Instant::now());
+        assert_eq!(leader.round(1, &[(0, 4, 1, 5), (1, 4, 0, 20)]).await, 0);
+        assert_eq!(leader.round(1, &[(0, 4, 0, 10), (1, 4, 0, 20)]).await, 30);
     }
 
     #[tokio::test]
@@ -381,15 +484,14 @@ mod tests {
         let nodes: Vec<NodeId> = (0..4).map(NodeId::new).collect();
         let sender = watch::Sender::new(UsageSnapshot::default());
         let mut collector = Collector::default();
+        let scope = RoundScope {
+            buckets: two_pages,
+            pools: BTreeSet::new(),
+            history: &Leader::new().history,
+            read_layouts: &ServedSlots::default,
+        };
         collector
-            .run_round(
-                two_pages,
-                Vec::new(),
-                nodes,
-                query,
-                &sender,
-                Timestamp::default(),
-            )
+            .run_round(scope, nodes, query, &sender, Timestamp::default())
             .await;
         assert_eq!(*queried.borrow(), [4, 3, 2]);
         assert!(collector.inputs.is_none(), "the round has to be repeated");

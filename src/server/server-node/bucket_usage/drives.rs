@@ -5,23 +5,24 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;
 use std::time::Duration;
 
-use drive::{Drive, DriveUsage, Error, LocalDrive, ObjectDistribution, Status, UsageCounters};
+use drive::{
+    Drive, DriveFuture, DriveUsage, Error, LocalDrive, ObjectDistribution, Status, UsageCounters,
+};
 use futures_util::future::{BoxFuture, join_all};
 use proto::admin::{self as pb, BucketTotals, DriveUsageRequest, DriveUsageResponse};
 use tokio::time::{Instant, sleep};
+use types::SlotMask;
 
+use super::groups::DriveName;
 use crate::drives::discovery::Topology;
 use crate::drives::drive_handle::DriveHandle;
 
 /// Interval for checking whether a drive needs a full count.
 const FULL_COUNT_POLL_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The pool, and the number of an erasure set within it.
-pub(super) type SetId = (u16, u16);
-
-/// The usage of one erasure set, according to some of its drives.
+/// The usage of one group of slots, according to some of its drives.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct SetUsage {
+pub(super) struct GroupUsage {
     /// How many drives this stands for.
     pub(super) drives: u32,
     /// Changes made within this time may be missing.
@@ -30,7 +31,7 @@ pub(super) struct SetUsage {
     pub(super) buckets: BTreeMap<u64, UsageCounters>,
 }
 
-impl SetUsage {
+impl GroupUsage {
     fn from_drive(usage: DriveUsage) -> Self {
         let buckets = usage.buckets.into_iter();
         Self {
@@ -42,8 +43,8 @@ impl SetUsage {
         }
     }
 
-    /// Combines reports about one set into the median for each bucket. Returns `None` if there are
-    /// none.
+    /// Combines reports about one group into the median for each bucket. Returns `None` if there
+    /// are none.
     ///
     /// Every drive has a record of every version, so one would suffice. The median ignores a
     /// minority that has missed writes, or has records that never committed.
@@ -61,12 +62,9 @@ impl SetUsage {
         })
     }
 
-    pub(super) fn into_proto(self, set_id: SetId) -> pb::SetUsage {
-        let (pool, set) = set_id;
+    pub(super) fn into_proto(self) -> pb::GroupUsage {
         let buckets = self.buckets.into_iter();
-        pb::SetUsage {
-            pool: pool.into(),
-            set: set.into(),
+        pb::GroupUsage {
             drives: self.drives,
             lag_ns: u64::try_from(self.lag.as_nanos()).unwrap_or(u64::MAX),
             buckets: buckets
@@ -75,7 +73,7 @@ impl SetUsage {
         }
     }
 
-    pub(super) fn from_proto(usage: &pb::SetUsage) -> Self {
+    pub(super) fn from_proto(usage: &pb::GroupUsage) -> Self {
         let buckets = usage.buckets.iter();
         Self {
             drives: usage.drives,
@@ -88,7 +86,7 @@ impl SetUsage {
 }
 
 /// Returns the median of `value`, weighted by drives. A tie gives the higher value.
-fn median<T: Ord>(reports: &[SetUsage], value: impl Fn(&SetUsage) -> T) -> Option<T> {
+fn median<T: Ord>(reports: &[GroupUsage], value: impl Fn(&GroupUsage) -> T) -> Option<T> {
     let weighted = reports
         .iter()
         .map(|report| (value(report), u64::from(report.drives)));
@@ -143,43 +141,87 @@ fn local_voter(handle: &Arc<DriveHandle>) -> Option<Arc<LocalDrive>> {
     votes.then_some(drive)
 }
 
-/// Reports the usage of each erasure set that has drives on this node. Drives that fail to respond
-/// or await a full count are left out.
+/// Reports the usage of the requested groups on this node's drives. Drives that fail to respond or
+/// await a full count are left out.
 pub fn report_drive_usage(
     topology: &Topology,
     request: DriveUsageRequest,
 ) -> BoxFuture<'_, DriveUsageResponse> {
     Box::pin(async move {
         let mut version = DefaultHasher::new();
-        for handle in topology.local_handles() {
-            (local_voter(handle).map(|drive| drive.usage_version())).hash(&mut version);
-        }
-        let buckets = request.first_bucket..request.end_bucket;
-        let sets = topology.sets.iter().filter(|_| !buckets.is_empty());
-        let sets = sets.map(|set| {
-            let voters = set.drives.iter().filter_map(local_voter);
-            let reads = join_all(voters.map(|drive| drive.usage(buckets.clone())));
-            async move {
-                let usages = reads.await.into_iter().flatten().flatten();
-                let reports: Vec<_> = usages.map(SetUsage::from_drive).collect();
-                Some(SetUsage::merge(&reports)?.into_proto(set.id))
+        let mut reads = Vec::new();
+        for drive in topology.local_handles().filter_map(local_voter) {
+            if let Some(drive_version) = drive.usage_version() {
+                drive_version.hash(&mut version);
+                reads.push(read_drive(&drive, &request));
             }
+        }
+        let mut drives = Vec::new();
+        let mut reports: BTreeMap<u32, Vec<GroupUsage>> = BTreeMap::new();
+        for (drive, usages) in join_all(reads).await {
+            drives.push(drive);
+            for (group, usage) in usages {
+                reports
+                    .entry(group)
+                    .or_default()
+                    .push(GroupUsage::from_drive(usage));
+            }
+        }
+        let groups = reports.into_iter().filter_map(|(group, reports)| {
+            Some((group, GroupUsage::merge(&reports)?.into_proto()))
         });
-        let sets: Vec<_> = sets.collect();
         DriveUsageResponse {
             version: version.finish(),
-            sets: join_all(sets).await.into_iter().flatten().collect(),
+            drives,
+            groups: groups.collect(),
         }
     })
+}
+
+/// Reads what `request` needs from one drive. Each usage follows the index of its group.
+fn read_drive(
+    drive: &LocalDrive,
+    request: &DriveUsageRequest,
+) -> impl Future<Output = (pb::UsageDrive, Vec<(u32, DriveUsage)>)> + use<> {
+    let mut named = DriveName::from(&drive.identity()).into_proto();
+    let (groups, masks): (Vec<u32>, Vec<_>) = (0..)
+        .zip(&request.groups)
+        .filter(|(_, group)| group.drives.contains(&named))
+        .filter_map(|(index, group)| {
+            Some((
+                index,
+                SlotMask::from_bytes(group.slots[..].try_into().ok()?),
+            ))
+        })
+        .unzip();
+    let buckets = request.first_bucket..request.end_bucket;
+    let usages = (!masks.is_empty()).then(|| drive.usage(buckets, masks));
+    let stored_bytes =
+        (request.stored_bytes_pool == Some(named.pool)).then(|| drive.stored_bytes_by_slot());
+    async move {
+        named.stored_bytes = finish_read(stored_bytes).await;
+        (
+            named,
+            groups.into_iter().zip(finish_read(usages).await).collect(),
+        )
+    }
+}
+
+/// Returns the result of an optional read, or nothing if it fails.
+async fn finish_read<T>(read: Option<DriveFuture<Option<Vec<T>>>>) -> Vec<T> {
+    match read {
+        Some(read) => read.await.ok().flatten().unwrap_or_default(),
+        None => Vec::new(),
+    }
 }
 
 /// Runs a full count on each local drive that needs one, one at a time. Never returns.
 pub fn run_full_counts(topology: Arc<Topology>) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let mut handles: Vec<_> = topology.local_handles().cloned().collect();
-        // Usage is available as soon as one drive of each set is counted.
-        handles.sort_by_key(|handle| handle.identity().drive_index);
         loop {
+            let mut handles: Vec<_> = topology.local_handles().cloned().collect();
+            // Usage is available as soon as one drive of each row is counted.
+            handles.sort_by_key(|handle| handle.identity().drive_index);
             for handle in &handles {
                 full_count(handle).await;
             }

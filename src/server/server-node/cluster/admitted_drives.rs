@@ -1,6 +1,6 @@
 //! Enforces drive admissions: fences new drives, and excludes replaced ones that still run.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use cluster_state::{ClusterState, State};
@@ -26,9 +26,11 @@ pub(crate) async fn fence_admitted(
 ) {
     for handle in admitted {
         let identity = handle.identity();
-        let membership = cluster_state
-            .view()
-            .membership_epoch(identity.pool, identity.set);
+        let membership = cluster_state.view().admission_epoch((
+            identity.pool,
+            identity.set,
+            identity.drive_index,
+        ));
         if let Err(error) = store.fence_admitted_drive(&**handle, membership).await {
             handle.mark_offline(&error.to_string());
         }
@@ -77,10 +79,16 @@ fn apply(topology: &Topology, cluster_state: &ClusterState, host: &RpcServer, pe
 fn admissions(state: &State) -> BTreeMap<(u16, u16, u8), Admission> {
     // A state restored from a backup may lack admissions, but must still rank as newer.
     let generation_start = Epoch::new(state.generation, 0);
+    let pools = BTreeSet::from_iter(state.assignments.keys().map(|(pool, ..)| *pool));
+    let epochs = BTreeMap::from_iter(
+        pools
+            .into_iter()
+            .map(|pool| (pool, state.membership_epoch(pool))),
+    );
     let admission = |(pos, assignment): (&(u16, u16, u8), &cluster_state::DriveAssignment)| {
         let admission = Admission {
             drive: DriveId::parse(&assignment.drive).ok(),
-            membership_epoch: state.membership_epoch(pos.0, pos.1).max(generation_start),
+            membership_epoch: epochs[&pos.0].max(generation_start),
         };
         (*pos, admission)
     };

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use cluster_state::ClusterState;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
@@ -28,6 +29,7 @@ use crate::cluster::join_log::{Denial, JoinCaller, JoinLog};
 use crate::cluster::messages::{
     BootstrapDecision, BootstrapRequest, Hello, JoinMessage, JoinRequest, JoinResponse,
 };
+use crate::cluster::registry::Registry;
 use crate::cluster::resolved_config::format_addresses;
 use crate::cluster::startup::WaitLogTimer;
 use crate::drives::discovery::{DriveDiscovery, DrivePosition, Topology, random};
@@ -36,9 +38,14 @@ use crate::drives::discovery::{DriveDiscovery, DrivePosition, Topology, random};
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time limit for the connection back to a joining node. Part of [`RESPONSE_TIMEOUT`].
 const CALLBACK_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time limit for confirming that the local layouts are current. Below [`RESPONSE_TIMEOUT`].
+const LAYOUT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Randomized backoff between attempts, so that one of several proposers can finish.
 const BACKOFF_MIN_MS: u64 = 100;
 const BACKOFF_JITTER_MS: u64 = 500;
+
+/// The log message of a node that was started before the deployment knows it.
+pub(crate) const NOT_REGISTERED_HINT: &str = "waiting for this node to be registered; run `sarsen admin layout add` with its drives or, for a new pool, restart the other nodes with it";
 
 /// An error in bootstrapping or joining a deployment.
 #[derive(Debug, thiserror::Error)]
@@ -70,6 +77,8 @@ pub(crate) struct Bootstrapper {
     pub(crate) record_path: Option<std::path::PathBuf>,
     node_id: NodeId,
     nodes: BTreeMap<NodeId, String>,
+    /// The registry until the drives are open.
+    registry: Registry,
     /// The nodes of the first pool. Other nodes do not vote, because they may be expanding a
     /// deployment that they cannot reach yet.
     voters: BTreeSet<NodeId>,
@@ -85,6 +94,8 @@ pub(crate) struct Bootstrapper {
     state: Mutex<(BootstrapState, AcceptorStorage)>,
     /// This node's drives, once they are open.
     topology: Mutex<Weak<Topology>>,
+    /// The cluster state, once it is open.
+    pub(crate) cluster_state: Mutex<Weak<ClusterState>>,
     /// The drives to report as intact while this node waits to rebuild its other drives.
     pub(crate) unopened_drives: Vec<DrivePosition>,
 }
@@ -118,6 +129,7 @@ impl Bootstrapper {
             record_path: None,
             node_id: node_config.node_id,
             nodes: node_config.nodes.clone(),
+            registry: node_config.registry.clone(),
             voters: node_config.bootstrap_voters(),
             drives: node_config.drives(),
             key,
@@ -126,6 +138,7 @@ impl Bootstrapper {
             is_joining: AtomicBool::new(false),
             state: Mutex::new((state, storage)),
             topology: Mutex::default(),
+            cluster_state: Mutex::default(),
             unopened_drives: Vec::new(),
         })
     }
@@ -158,11 +171,23 @@ impl Bootstrapper {
         state.1.remove_files();
     }
 
-    /// Updates the layout that is sent to joining nodes.
-    pub(crate) fn set_layout(&self, layout: &str) {
-        if let BootstrapState::Decided(decision) = &mut self.state.lock().0 {
-            layout.clone_into(&mut decision.layout);
-        }
+    /// Returns the newest registry that this node knows.
+    pub(crate) fn registry(&self) -> Registry {
+        let topology = self.topology.lock().upgrade();
+        topology
+            .as_ref()
+            .map_or(&self.registry, |open| open.registry())
+            .clone()
+    }
+
+    /// Returns whether another node of the deployment has this address.
+    fn is_peer(&self, address: &str) -> bool {
+        let topology = self.topology.lock().upgrade();
+        let nodes = topology.map_or_else(|| self.nodes.clone(), |open| open.addresses());
+        self.nodes
+            .get(&self.node_id)
+            .is_none_or(|own| own != address)
+            && nodes.values().any(|known| known == address)
     }
 
     fn hello(&self) -> Hello {
@@ -208,7 +233,7 @@ impl Bootstrapper {
             return JoinResponse::Mismatch(local);
         }
         if let JoinRequest::ListIntactDrives = message.request {
-            return JoinResponse::IntactDrives(self.intact_drives(&message.hello));
+            return self.list_intact_drives(&message.hello).await;
         }
         match &self.state.lock().0 {
             BootstrapState::Decided(decision) if !may_release(decision) => {
@@ -248,12 +273,11 @@ impl Bootstrapper {
     /// process still awaits the response.
     async fn verify_joining(&self, message: &JoinMessage, key: &JoinKey) -> Result<bool, Denial> {
         // By address: a node with empty drives may not know its number yet.
-        let mut peers = self.nodes.iter().filter(|(node, _)| **node != self.node_id);
-        if !peers.any(|(_, address)| *address == message.address) {
+        if !self.is_peer(&message.address) {
             return Err(Denial::NotConfigured);
         }
         if key.is_cluster_secret() {
-            // The caller has the secret already, and lacks only the deployment's ID and layout.
+            // The caller has the secret already, and lacks only the deployment's ID and registry.
             return Ok(true);
         }
         let request = self.encode_request(JoinRequest::ConfirmJoin(message.token));
@@ -271,12 +295,28 @@ impl Bootstrapper {
     }
 
     /// Returns this node's intact drives, or none if `caller` belongs to another deployment.
-    fn intact_drives(&self, caller: &Hello) -> Vec<DrivePosition> {
+    async fn list_intact_drives(&self, caller: &Hello) -> JoinResponse {
         if caller.deployment != self.hello().deployment {
-            return Vec::new();
+            return JoinResponse::IntactDrives(Vec::new(), String::new());
         }
+        let layouts = self.encode_current_layouts().await.unwrap_or_default();
         let topology = self.topology.lock().upgrade();
-        topology.map_or_else(|| self.unopened_drives.clone(), |open| open.intact_drives())
+        let drives =
+            topology.map_or_else(|| self.unopened_drives.clone(), |open| open.intact_drives());
+        JoinResponse::IntactDrives(drives, layouts)
+    }
+
+    /// Returns the layouts as JSON. Omits any that may be outdated, as after a restore.
+    async fn encode_current_layouts(&self) -> Option<String> {
+        let cluster_state = self.cluster_state.lock().upgrade()?;
+        timeout(LAYOUT_TIMEOUT, cluster_state.barrier())
+            .await
+            .ok()?
+            .ok()?;
+        let state = cluster_state.view();
+        let mut layouts = state.layouts.clone();
+        layouts.retain(|_, layout| layout.is_confirmed(state.generation));
+        serde_json::to_string(&layouts).ok()
     }
 
     fn confirm_join(&self, token: [u8; 32]) -> JoinResponse {
@@ -294,7 +334,13 @@ impl Bootstrapper {
     /// Returns this node's [`Hello`] if the peer's is incompatible with it.
     fn check_hello(&self, other: &Hello, peer: &str) -> Option<Hello> {
         let mut local = self.hello();
-        if local.deployment.is_some() && local.shares_pools(other) {
+        // The registry overrides the arguments of its nodes. Any other node must wait to be added.
+        let is_tolerated = if self.is_peer(peer) {
+            self.registry().edits > 0
+        } else {
+            local.shares_drives(other)
+        };
+        if local.deployment.is_some() && (is_tolerated || local.shares_pools(other)) {
             local.drives.clone_from(&other.drives);
         }
         let reason = local.difference(other)?;
@@ -303,8 +349,19 @@ impl Bootstrapper {
     }
 
     fn reply(&self, message: JoinMessage) -> JoinResponse {
+        let registry = self.registry();
         match &self.state.lock().0 {
-            BootstrapState::Decided(decision) => return JoinResponse::Decided(decision.clone()),
+            BootstrapState::Decided(decision) => {
+                let mut decision = decision.clone();
+                if registry.version()
+                    > Registry::parse(&decision.registry)
+                        .unwrap_or_default()
+                        .version()
+                {
+                    decision.registry = registry.to_json();
+                }
+                return JoinResponse::Decided(decision);
+            }
             BootstrapState::AwaitingSecret(deployment) => {
                 return JoinResponse::MemberOf(deployment.to_bytes());
             }
@@ -357,6 +414,8 @@ impl Bootstrapper {
         let mut proposer = Proposer::new(self.node_id, voters.clone(), proposal);
         let mut log_timer = WaitLogTimer::new();
         self.is_joining.store(true, Ordering::Release);
+        // Stays set if the existing nodes stop, for example to restart with wider arguments.
+        let mut is_newcomer = self.registry.edits > 0;
         loop {
             let mut peer_deployments = BTreeMap::new();
             let mut denials = Vec::new();
@@ -374,9 +433,15 @@ impl Bootstrapper {
             let outcome = self
                 .broadcast(&JoinRequest::GetDecision, on_response)
                 .await?;
+            is_newcomer |= denials.iter().any(|(node, denial)| {
+                *denial == Denial::NotConfigured && peer_deployments.contains_key(node)
+            });
             let decided = match outcome.decided.or(self.decision()) {
                 Some(decision) => Some(decision),
-                None if voters.contains(&self.node_id) && outcome.inconclusive.is_empty() => {
+                None if voters.contains(&self.node_id)
+                    && !is_newcomer
+                    && outcome.inconclusive.is_empty() =>
+                {
                     self.attempt(&mut proposer, &peer_deployments).await?
                 }
                 None => None,
@@ -429,21 +494,23 @@ impl Bootstrapper {
         let mut log_timer = WaitLogTimer::new();
         loop {
             let mut intact = BTreeSet::new();
+            let mut layouts = BTreeMap::new();
             let on_response = |_, response| {
-                if let JoinResponse::IntactDrives(drives) = response {
+                if let JoinResponse::IntactDrives(drives, current) = response {
                     intact.extend(drives);
+                    layouts.append(&mut serde_json::from_str(&current).unwrap_or_default());
                 }
                 None::<BootstrapDecision>
             };
             self.broadcast(&JoinRequest::ListIntactDrives, on_response)
                 .await?;
-            let Some(shortage) = discovery.find_source_shortage(&intact) else {
+            let Some(shortage) = discovery.find_source_shortage(&intact, &layouts) else {
                 return Ok(());
             };
             if log_timer.is_due() {
                 tracing::warn!(
-                    pool = shortage.set.0 + 1,
-                    set = shortage.set.1 + 1,
+                    pool = shortage.pool + 1,
+                    is_layout_known = layouts.contains_key(&shortage.pool),
                     intact = shortage.intact,
                     needed = shortage.needed,
                     "too few drives are intact to rebuild this node's lost metadata; start the \
@@ -477,6 +544,12 @@ impl Bootstrapper {
                  create another; mount the drives, restore the secret or start an intact node; \
                  to start over with empty drives, remove the record on every node"
             );
+        }
+        if denials
+            .iter()
+            .any(|(_, denial)| *denial == Denial::NotConfigured)
+        {
+            tracing::warn!("{NOT_REGISTERED_HINT}");
         }
         for (node, reason) in denials {
             let peer = self.nodes.get(&node);

@@ -16,10 +16,11 @@ use rpc::{JOIN_ALPN, JoinError, Peers, Probe};
 use tokio::time::{Instant, sleep};
 use types::NodeId;
 
+use crate::cluster::PeerAcceptor;
 use crate::cluster::join_log::{JoinCaller, JoinLog};
 use crate::cluster::messages::BootstrapRequest;
 use crate::cluster::node_ca::CaManager;
-use crate::cluster::{PeerAcceptor, ResolvedConfig};
+use crate::drives::discovery::Topology;
 
 /// How long unresponsive peers may delay a start.
 const STARTUP_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -47,7 +48,7 @@ pub(crate) fn export_ca(
 /// Keeps this node's CA compatible with that of its peers.
 pub(crate) struct CaSync {
     acceptor: Arc<PeerAcceptor>,
-    node_config: Arc<ResolvedConfig>,
+    topology: Arc<Topology>,
     ca: Arc<CaManager>,
     last_warning: Option<Instant>,
 }
@@ -55,12 +56,12 @@ pub(crate) struct CaSync {
 impl CaSync {
     pub(crate) fn new(
         acceptor: &Arc<PeerAcceptor>,
-        node_config: &Arc<ResolvedConfig>,
+        topology: &Arc<Topology>,
         ca: &Arc<CaManager>,
     ) -> Self {
         Self {
             acceptor: Arc::clone(acceptor),
-            node_config: Arc::clone(node_config),
+            topology: Arc::clone(topology),
             ca: Arc::clone(ca),
             last_warning: None,
         }
@@ -71,7 +72,7 @@ impl CaSync {
         let mut probes = self.probe(|_| true, STARTUP_PROBE_TIMEOUT);
         let mut agreeing = 1;
         let mut mismatched = Vec::new();
-        while 2 * agreeing <= self.node_config.nodes.len() {
+        while 2 * agreeing <= self.topology.nodes().len() {
             match probes.next().await {
                 Some((_, Probe::Current | Probe::Previous)) => agreeing += 1,
                 Some((node, Probe::OtherCa)) => mismatched.push(node),
@@ -111,10 +112,9 @@ impl CaSync {
         time_limit: Duration,
     ) -> FuturesUnordered<BoxFuture<'static, (NodeId, Probe)>> {
         let probes = FuturesUnordered::new();
-        for (&node, address) in &self.node_config.nodes {
-            if node != self.node_config.node_id && is_wanted(node) {
+        for (node, address) in self.topology.addresses() {
+            if node != self.topology.node_id && is_wanted(node) {
                 let credentials = self.ca.credentials().clone();
-                let address = address.clone();
                 let probe =
                     async move { (node, credentials.probe(node, &address, time_limit).await) };
                 probes.push(probe.boxed());
@@ -130,10 +130,8 @@ impl CaSync {
         }
         let request = BootstrapRequest::GetNodeCa(self.ca.version()).encode();
         let keys = self.acceptor.root_keys().await;
-        for address in nodes
-            .iter()
-            .filter_map(|node| self.node_config.nodes.get(node))
-        {
+        let addresses = self.topology.addresses();
+        for address in nodes.iter().filter_map(|node| addresses.get(node)) {
             let response =
                 rpc::join::call(JOIN_ALPN, address, &keys, &request, FETCH_TIMEOUT).await;
             let decode = |bytes: Vec<u8>| NodeCaResponse::decode(&bytes[..]).unwrap_or_default();

@@ -175,6 +175,7 @@ async fn find_orphans(
             delimiter: None,
             selector: VersionSelector::All,
             max_records: SCAN_PAGE_LEN,
+            membership: types::Epoch::default(),
         };
         let page = drive.scan(scan).await?;
         let mut versions = BTreeSet::new();

@@ -5,44 +5,42 @@
 //! Until then it owns no slots, so the other nodes miss no data.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_state::{ClusterState, Command, PoolChange, PositionedDrive, State};
-use drive::{BootstrapFile, Drive, RebuildState};
+use drive::{Drive, RebuildState};
 use membership::{Member, Membership, NodeDriveStatus};
 use server_config::Config;
 use sha2::{Digest, Sha256};
-use tokio::task::spawn_blocking;
 use tokio::time::{MissedTickBehavior, interval};
 use types::NodeId;
 
-use crate::cluster::bootstrapper::Bootstrapper;
 use crate::cluster::handle::StatusPublisher;
 use crate::cluster::initial_drives::quorum_drives;
-use crate::cluster::layout::{Layout, encode_layout_file, short_hex};
+use crate::cluster::registry::short_hex;
+use crate::cluster::registry_sync::commit_registry;
 use crate::cluster::resolved_config::format_addresses;
 use crate::drives::discovery::{Topology, check_strength, persist_pools};
-use crate::drives::drive_handle::{DriveHandle, is_online};
+use crate::drives::drive_handle::DriveHandle;
+use crate::drives::initial_layout::initial_layouts;
 use crate::drives::state_init::{StateInitError, check_pools, rebuilding_drives};
 
 /// Interval for checking whether a pending pool can be activated.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A hash of each pool's drives, by pool number. Equal on nodes with the same configuration.
+/// The number of registry edits and a hash of each pool's drives, by pool number. Equal on nodes
+/// with the same configuration.
 pub(crate) type PoolFingerprints = BTreeMap<u16, String>;
 
 /// Computes the fingerprint of every configured pool.
-pub(crate) fn pool_fingerprints(
-    topology: &Topology,
-    nodes: &BTreeMap<NodeId, String>,
-) -> PoolFingerprints {
+pub(crate) fn pool_fingerprints(topology: &Topology) -> PoolFingerprints {
+    let (nodes, edits) = (topology.addresses(), topology.registry().edits);
     let mut hashers: BTreeMap<u16, Sha256> = BTreeMap::new();
-    for set in &topology.sets {
+    for set in topology.sets() {
         let hasher = hashers.entry(set.id.0).or_default();
         hasher.update(format!("set {}\n", set.id.1));
-        for handle in &set.drives {
+        for handle in set.drives.iter().filter(|handle| !handle.is_removed()) {
             let node = handle.node();
             let path = handle.path().display();
             let address = nodes.get(&node).map_or("", String::as_str);
@@ -51,7 +49,7 @@ pub(crate) fn pool_fingerprints(
     }
     let fingerprints = hashers.into_iter();
     fingerprints
-        .map(|(pool, hasher)| (pool, short_hex(hasher)))
+        .map(|(pool, hasher)| (pool, format!("{edits}/{}", short_hex(hasher))))
         .collect()
 }
 
@@ -116,38 +114,47 @@ pub(crate) fn has_active_pool(topology: &Topology, state: &State) -> bool {
         .any(|handle| state.has_pool(handle.identity().pool))
 }
 
-/// Activates pending pools, logs what blocks them and maintains the layout. Never returns.
-pub(crate) async fn run(publisher: Arc<StatusPublisher>, bootstrapper: Arc<Bootstrapper>) {
+/// Activates pending pools, logs what blocks them and maintains the registry. Never returns.
+pub(crate) async fn run(publisher: Arc<StatusPublisher>) {
     let mut ticks = interval(POLL_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut logged: BTreeMap<u16, Blocker> = BTreeMap::new();
-    let mut persisted = String::new();
     let mut differing = BTreeSet::new();
     loop {
         ticks.tick().await;
         let state = publisher.cluster_state.view();
         let members: Vec<Member> = publisher.members.live_members().collect();
-        if state.layout != persisted {
-            persisted.clone_from(&state.layout);
-            bootstrapper.set_layout(&persisted);
-            persist_layout(&publisher.topology, &persisted);
+        let pools = pool_fingerprints(&publisher.topology);
+        // Numbers and addresses become permanent once all live nodes agree on them.
+        if publisher.cluster_state.is_leader()
+            && members.iter().all(|member| member.status.pools == pools)
+        {
+            commit_registry(
+                &publisher.cluster_state,
+                &publisher.topology,
+                Some(&publisher.node_config.config),
+            )
+            .await;
         }
-        if publisher.cluster_state.is_leader() {
-            commit_layout(&publisher, &state, &members).await;
-        }
-        differing = report_mismatches(&publisher, &state, &members, &differing);
+        differing = report_mismatches(&pools, &state, &members, &differing);
         let new = pending_pools(&publisher.topology, &state);
         logged.retain(|pool, _| new.contains(pool));
         for pool in new {
-            let Some(blocker) = find_blocker(pool, &publisher.topology, &publisher.pools, &members)
+            let Some(blocker) = find_blocker(pool, &publisher.topology, &state, &pools, &members)
             else {
                 if publisher.cluster_state.is_leader() {
-                    activate_pool(&publisher.cluster_state, pool, &members).await;
+                    activate_pool(
+                        &publisher.cluster_state,
+                        &publisher.topology,
+                        pool,
+                        &members,
+                    )
+                    .await;
                 }
                 continue;
             };
             if logged.get(&pool) != Some(&blocker) {
-                blocker.log(pool, &publisher.node_config.nodes);
+                blocker.log(pool, &publisher.topology.addresses());
                 logged.insert(pool, blocker);
             }
         }
@@ -158,7 +165,7 @@ pub(crate) async fn run(publisher: Arc<StatusPublisher>, bootstrapper: Arc<Boots
 ///
 /// This is only a warning, because it is expected during a rolling change of addresses.
 fn report_mismatches(
-    publisher: &StatusPublisher,
+    pools: &PoolFingerprints,
     state: &State,
     live: &[Member],
     known: &BTreeSet<(NodeId, u16)>,
@@ -167,10 +174,9 @@ fn report_mismatches(
     for member in live {
         for (pool, fingerprint) in &member.status.pools {
             if state.has_pool(*pool)
-                && publisher
-                    .pools
-                    .get(pool)
-                    .is_some_and(|local| local != fingerprint)
+                && pools.get(pool).is_some_and(|local| {
+                    local != fingerprint && local.split('/').next() == fingerprint.split('/').next()
+                })
             {
                 differing.insert((member.node, *pool));
                 if !known.contains(&(member.node, *pool)) {
@@ -186,64 +192,8 @@ fn report_mismatches(
     differing
 }
 
-/// Writes the layout to the online local drives in the background, on a best-effort basis.
-fn persist_layout(topology: &Topology, layout: &str) {
-    for drive in topology.local_handles().filter(|handle| is_online(handle)) {
-        let path = drive.path().to_owned();
-        let layout = layout.to_owned();
-        spawn_blocking(move || write_layout(&path, &layout));
-    }
-}
-
-/// Writes the layout to one directory. Blocks.
-pub(crate) fn write_layout(path: &Path, layout: &str) {
-    if let Err(error) = BootstrapFile::Layout.write(path, &encode_layout_file(layout)) {
-        tracing::warn!(path = %path.display(), %error, "failed to write the cluster layout");
-    }
-}
-
-/// Makes node and pool numbers permanent, and drops decommissioned pools that are no longer
-/// configured.
-///
-/// Runs only when all live nodes have the same configuration, and covers only active pools, which
-/// every node knows.
-async fn commit_layout(publisher: &StatusPublisher, state: &State, live: &[Member]) {
-    if live
-        .iter()
-        .any(|member| member.status.pools != publisher.pools)
-    {
-        return;
-    }
-    let known = Layout::parse(&state.layout).unwrap_or_default();
-    let local = &publisher.node_config.layout;
-    // A restored cluster state may be older than the layout on the drives.
-    let newest = if local.revision > known.revision {
-        local
-    } else {
-        &known
-    };
-    let mut next = newest.with_config(&publisher.node_config.config, |pool| state.has_pool(pool));
-    next.deployment.clone_from(&state.deployment);
-    if next == known {
-        return;
-    }
-    next.revision += 1;
-    let change = PoolChange::SetLayout {
-        layout: next.to_json(),
-        pools: publisher.pools.keys().copied().collect(),
-    };
-    match publisher
-        .cluster_state
-        .propose(Command::Pools(change))
-        .await
-    {
-        Ok(_) => tracing::info!("committed the cluster layout"),
-        Err(error) => tracing::warn!(%error, "failed to commit the cluster layout; will retry"),
-    }
-}
-
 fn pending_pools(topology: &Topology, state: &State) -> BTreeSet<u16> {
-    let pools = topology.sets.iter().map(|set| set.id.0);
+    let pools = topology.sets().iter().map(|set| set.id.0);
     pools.filter(|pool| !state.has_pool(*pool)).collect()
 }
 
@@ -286,6 +236,7 @@ impl Blocker {
 fn find_blocker(
     pool: u16,
     topology: &Topology,
+    state: &State,
     local: &PoolFingerprints,
     live: &[Member],
 ) -> Option<Blocker> {
@@ -301,7 +252,10 @@ fn find_blocker(
         return Some(Blocker::ConfigMismatch(mismatched));
     }
     let configured = nodes_where(&|member| fingerprint(member).is_some());
-    let unknown: BTreeSet<NodeId> = topology.nodes().difference(&configured).copied().collect();
+    let mut unknown = &topology.nodes() - &configured;
+    unknown.retain(|node| {
+        !state.is_node_unused(node.as_u64()) || live.iter().any(|member| member.node == *node)
+    });
     if !unknown.is_empty() {
         return Some(Blocker::NotConfigured(unknown));
     }
@@ -321,19 +275,32 @@ fn find_blocker(
     (!missing.is_empty()).then_some(Blocker::MissingDrives(missing))
 }
 
-async fn activate_pool(cluster_state: &ClusterState, pool: u16, live: &[Member]) {
+async fn activate_pool(
+    cluster_state: &ClusterState,
+    topology: &Topology,
+    pool: u16,
+    live: &[Member],
+) {
     let reports = live.iter().flat_map(|member| &member.status.drives);
-    let reports: Vec<&NodeDriveStatus> = reports.filter(|drive| drive.pool == pool).collect();
+    let reports: Vec<NodeDriveStatus> = reports
+        .filter(|drive| drive.pool == pool)
+        .cloned()
+        .collect();
     // The pool may already hold data if the cluster state was restored from an older backup.
     let used = reports.iter().any(|drive| drive.used);
-    let drives = quorum_drives(reports.into_iter());
+    let drives = quorum_drives(reports.iter());
     tracing::warn!(
         pool,
         drives = drives.len(),
         may_hold_data = used,
         "activating pool"
     );
-    let change = PoolChange::Expand { drives, used };
+    let layouts = initial_layouts(topology, &[pool].into(), &reports);
+    let change = PoolChange::Expand {
+        drives,
+        used,
+        layouts,
+    };
     if let Err(error) = cluster_state.propose(Command::Pools(change)).await {
         tracing::warn!(pool, %error, "failed to activate pool; will retry");
     }
@@ -375,10 +342,16 @@ mod tests {
             traces: Arc::clone(&traces),
             deployment,
             secret_location: crate::drives::discovery::SecretLocation::Shares,
+            row_cache: Default::default(),
             has_shares: false.into(),
             required_keys: <_>::default(),
             node_id: NodeId::new(1),
-            sets: [(0, [1, 2]), (1, [2, 2])].map(set).into(),
+            hardware: crate::drives::discovery::Hardware {
+                sets: [(0, [1, 2]), (1, [2, 2])].map(set).into(),
+                ..<_>::default()
+            },
+            released_drives: <_>::default(),
+            share_lock: <_>::default(),
             fresh: false,
             added: BTreeSet::new(),
             dir_policy: DirPolicy {
@@ -393,7 +366,7 @@ mod tests {
     #[test]
     fn pool_is_pending_until_all_nodes_and_drives_are_ready() {
         let topology = test_topology();
-        let local = pool_fingerprints(&topology, &BTreeMap::new());
+        let local = pool_fingerprints(&topology);
         assert_ne!(local[&0], local[&1]);
         let member = |node, pools: &PoolFingerprints, indices: &[u8]| {
             let drive = |index: &u8| NodeDriveStatus {
@@ -435,7 +408,10 @@ mod tests {
         ];
         for (mut live, expected) in table {
             live.push(first.clone());
-            assert_eq!(find_blocker(1, &topology, &local, &live), expected);
+            assert_eq!(
+                find_blocker(1, &topology, &State::default(), &local, &live),
+                expected
+            );
         }
     }
 }

@@ -16,7 +16,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, sleep, timeout};
 
 use crate::cluster::ResolvedConfig;
-use crate::cluster::expansion::{PoolFingerprints, pool_fingerprints};
+use crate::cluster::expansion::pool_fingerprints;
 use crate::cluster::node_ca::CaManager;
 use crate::drives::discovery::Topology;
 use crate::drives::status::drive_report;
@@ -37,7 +37,7 @@ pub trait ServingStatus: Send + Sync {
     fn faults(&self) -> Vec<String>;
 
     /// See [`NodeStatus::missing_shards`].
-    fn missing_shards(&self) -> Vec<((u16, u16), usize)>;
+    fn missing_shards(&self) -> Vec<(u16, usize)>;
 
     /// Returns the earliest certificate expiry, in seconds since the Unix epoch.
     fn certificate_expiry_s(&self) -> Option<u64>;
@@ -47,8 +47,7 @@ pub trait ServingStatus: Send + Sync {
 pub struct StatusPublisher {
     /// The configuration, with permanent node and pool numbers.
     pub node_config: Arc<ResolvedConfig>,
-    /// Fingerprints of the configured pools.
-    pub(crate) pools: PoolFingerprints,
+
     pub(crate) topology: Arc<Topology>,
     pub(crate) cluster_state: Arc<ClusterState>,
     /// The gossip view of all nodes.
@@ -73,7 +72,6 @@ impl StatusPublisher {
     ) -> Arc<Self> {
         Arc::new(Self {
             node_config: Arc::clone(node_config),
-            pools: pool_fingerprints(topology, &node_config.nodes),
             topology: Arc::clone(topology),
             cluster_state: Arc::clone(cluster_state),
             members: Arc::clone(members),
@@ -115,7 +113,9 @@ impl StatusPublisher {
                 .as_ref()
                 .map(|node| node.missing_shards())
                 .unwrap_or_default(),
-            pools: self.pools.clone(),
+            pools: pool_fingerprints(&self.topology),
+            pinned_drives: self.topology.pinned_drives(),
+            released_drives: self.topology.released_drives.lock().clone(),
             drives: self
                 .topology
                 .local_handles()

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use cluster_state::{ClusterState, Command, CommandError, PositionedDrive, ProposeError};
+use cluster_state::{ClusterState, Command, CommandError, PositionedDrive, ProposeError, State};
 use drive::{Drive, RebuildState};
 use futures_util::TryFutureExt;
 use membership::{Membership, NodeDriveStatus};
@@ -13,6 +13,7 @@ use types::NodeId;
 use crate::cluster::resolved_config::format_addresses;
 use crate::cluster::startup::WaitLogTimer;
 use crate::drives::discovery::Topology;
+use crate::drives::initial_layout::initial_layouts;
 use crate::drives::pool_capacity::initial_slot_owners;
 use crate::drives::state_init::{StateInitError, rebuilding_drives};
 use crate::drives::status::counts_toward_quorum;
@@ -48,12 +49,13 @@ pub(crate) async fn initialize_deployment(
         let drives = quorum_drives(reports.iter());
         let is_ready = drives.len() == topology.handles().count()
             || started.elapsed() > LATE_DRIVE_TIMEOUT
-                && has_majority_in_every_set(topology, &drives);
+                && has_majority_in_every_row(topology, &drives);
         if cluster_state.is_leader() && is_ready {
             let command = Command::Bootstrap {
                 deployment: topology.deployment.to_string(),
                 drives: drives.clone(),
                 slot_owners: initial_slot_owners(topology, &reports),
+                layouts: initial_layouts(topology, &topology.pools(), &reports),
             };
             let leveled = cluster_state.set_initial_format_level(&members.format_levels());
             match leveled.and_then(|_| cluster_state.propose(command)).await {
@@ -101,12 +103,16 @@ pub(crate) fn quorum_drives<'a>(
     drives.into_iter().collect()
 }
 
-/// Returns whether `drives` includes more than half of every set.
-fn has_majority_in_every_set(topology: &Topology, drives: &[PositionedDrive]) -> bool {
-    topology.sets.iter().all(|set| {
-        let present = drives
+/// Returns whether `drives` includes more than half of every row of a new deployment.
+fn has_majority_in_every_row(topology: &Topology, drives: &[PositionedDrive]) -> bool {
+    topology.pool_views(&State::default()).iter().all(|pool| {
+        let present = drives.iter().filter(|drive| drive.pool == pool.number);
+        let present =
+            BTreeSet::from_iter(present.map(|drive| pool.rows.number_of(drive.set, drive.index)));
+        let mut counts = pool
+            .rows
             .iter()
-            .filter(|drive| (drive.pool, drive.set) == set.id);
-        2 * present.count() > set.drives.len()
+            .map(|row| row.count_voters(|drive| present.contains(&drive)));
+        counts.all(|count| 2 * count > pool.classes.standard.drives())
     })
 }

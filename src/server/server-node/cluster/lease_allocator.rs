@@ -32,12 +32,11 @@ pub(crate) async fn run(publisher: Arc<StatusPublisher>) {
     maintenance::run_lease_allocator(cluster_state, candidates, changes).await;
 }
 
-/// Returns the nodes with drives in an active pool. Other nodes may be removed at any time.
+/// Returns the nodes with drives for object data. Other nodes may be removed at any time.
 fn active_nodes(topology: &Topology, state: &State) -> BTreeSet<NodeId> {
-    let is_used = |pool| state.has_pool(pool) && !state.pools.is_decommissioned(pool);
-    let sets = topology.sets.iter().filter(|set| is_used(set.id.0));
-    let handles = sets.flat_map(|set| &set.drives);
-    handles.map(|handle| handle.node()).collect()
+    let mut nodes = topology.nodes();
+    nodes.retain(|node| state.may_hold_leases(node.as_u64()));
+    nodes
 }
 
 /// Returns the processes on `nodes` that are serving and up to date, in sorted order.

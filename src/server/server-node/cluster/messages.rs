@@ -21,8 +21,8 @@ pub(crate) struct BootstrapDecision {
     deployment: [u8; 16],
     /// The cluster secret.
     pub(crate) secret: [u8; 32],
-    /// The serialized layout, if node and pool numbers have been assigned.
-    pub(crate) layout: String,
+    /// The serialized registry, if node and pool numbers have been assigned.
+    pub(crate) registry: String,
     /// The responder's node CA, so that a joining node never trusts a retired one.
     pub(crate) node_ca: NodeCa,
 }
@@ -32,7 +32,7 @@ impl BootstrapDecision {
         Self {
             deployment: deployment.to_bytes(),
             secret,
-            layout: String::new(),
+            registry: String::new(),
             node_ca: NodeCa::default(),
         }
     }
@@ -71,6 +71,18 @@ impl Hello {
         is_subset(self, other) || is_subset(other, self)
     }
 
+    /// Returns whether both lists have a drive in common.
+    pub(crate) fn shares_drives(&self, other: &Self) -> bool {
+        let own = std::collections::BTreeSet::from_iter(
+            self.drives.iter().flat_map(|pool| pool.split(' ')),
+        );
+        other
+            .drives
+            .iter()
+            .flat_map(|pool| pool.split(' '))
+            .any(|drive| drive.contains("://") && own.contains(drive))
+    }
+
     /// Describes how `other` is incompatible, as a phrase that follows its node's name.
     pub(crate) fn difference(&self, other: &Self) -> Option<String> {
         if self.drives != other.drives {
@@ -93,6 +105,8 @@ pub(crate) enum BootstrapRequest {
     Join(Box<JoinMessage>),
     /// Requests the node CA, if it is newer than this version.
     GetNodeCa(CaVersion),
+    /// Requests the registry, as JSON.
+    GetRegistry,
 }
 
 impl BootstrapRequest {
@@ -148,8 +162,8 @@ pub(crate) enum JoinResponse {
     Joining,
     /// To [`JoinRequest::ConfirmJoin`]: the token is this node's, but another peer responded first.
     Joined,
-    /// To [`JoinRequest::ListIntactDrives`].
-    IntactDrives(Vec<DrivePosition>),
+    /// To [`JoinRequest::ListIntactDrives`], with the current layouts as JSON if they are known.
+    IntactDrives(Vec<DrivePosition>, String),
 }
 
 /// The serialized form of a Paxos ballot, with the same ordering.
@@ -243,7 +257,7 @@ impl JoinResponse {
             | Self::Denied(..)
             | Self::Joining
             | Self::Joined
-            | Self::IntactDrives(_) => return None,
+            | Self::IntactDrives(..) => return None,
         })
     }
 }
@@ -251,6 +265,7 @@ impl JoinResponse {
 convert_oneof!(BootstrapRequest => pb::BootstrapRequest, pb::bootstrap_request::Kind {
     Join(message) => Join(message),
     GetNodeCa(known_version) => GetNodeCa(pb::NodeCaRequest { known_version }),
+    GetRegistry => GetRegistry(Empty {}),
 });
 convert_oneof!(JoinRequest => pb::JoinRequest, pb::join_request::Kind {
     GetDecision => GetDecision(Empty {}),
@@ -270,12 +285,12 @@ convert_oneof!(JoinResponse => pb::JoinResponse, pb::join_response::Kind {
     Denied(reason, deployment) => Denied(pb::Denial { reason, deployment }),
     Joining => Joining(Empty {}),
     Joined => Joined(Empty {}),
-    IntactDrives(drives) => IntactDrives(pb::IntactDrives { drives }),
+    IntactDrives(drives, layouts) => IntactDrives(pb::IntactDrives { drives, layouts }),
 });
 convert_struct!(DrivePosition => pb::DrivePosition { pool, set, index });
 convert_struct!(JoinMessage => pb::JoinMessage { hello, request, address, token });
 convert_struct!(Hello => pb::Hello { from, drives, clock_ms, deployment });
-convert_struct!(BootstrapDecision => pb::Decision { deployment, secret, layout, node_ca });
+convert_struct!(BootstrapDecision => pb::Decision { deployment, secret, registry, node_ca });
 convert_struct!(WireBallot => pb::Ballot { round, node });
 convert_enum!(Denial => pb::DenialReason {
     NotConfigured, ConfigurationDiffers, Unreachable, NotJoining,

@@ -20,7 +20,7 @@ use types::{NodeId, StartId};
 use crate::cluster::bootstrapper::Bootstrapper;
 use crate::cluster::ca_sync::export_ca;
 use crate::cluster::join_log::{JoinCaller, JoinLog};
-use crate::cluster::layout::Layout;
+
 use crate::cluster::messages::{BootstrapDecision, BootstrapRequest, JoinResponse};
 use crate::cluster::node_ca::CaManager;
 use crate::cluster::root_key::RootKey;
@@ -252,18 +252,20 @@ impl AlpnHandler for PeerAcceptor {
                     Some(BootstrapRequest::GetNodeCa(known)) => {
                         return export_ca(known, ca.as_deref(), &caller, &join_log);
                     }
+                    Some(BootstrapRequest::GetRegistry) => {
+                        return responder.registry().to_json().into_bytes();
+                    }
                     None => {
                         tracing::warn!(from = caller.ip, "failed to parse a join request");
                         // `Unknown` would claim that this node has no deployment.
                         return Vec::new();
                     }
                 };
+                let is_new = responder.registry().revision == 0;
                 // A node that joined with the cluster secret may have a revoked password
                 // configured.
-                let may_release = move |decision: &BootstrapDecision| {
-                    let layout = Layout::parse(&decision.layout).unwrap_or_default();
-                    may_release && (knows_root || layout.revision == 0)
-                };
+                let may_release =
+                    move |_: &BootstrapDecision| may_release && (knows_root || is_new);
                 let response = responder.handle_request(message, &caller, may_release, &join_log);
                 let mut response = response.await;
                 attach_ca(&mut response, ca.as_deref(), &caller, &join_log);

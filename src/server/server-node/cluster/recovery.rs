@@ -24,7 +24,7 @@ use tokio::task::spawn_blocking;
 use types::DeploymentId;
 
 use crate::cluster::data_loss::{self, LossError};
-use crate::cluster::layout::Layout;
+
 use crate::cluster::node_ca::CaManager;
 use crate::cluster::{RaftRpcClient, ResolvedConfig};
 use crate::drives::discovery::{
@@ -192,9 +192,9 @@ pub fn restore<'a>(
 async fn discover_node(config: &Config) -> Result<(ResolvedConfig, DriveDiscovery), RecoverError> {
     logging::start(&config.output, &LogBuffer::new())?;
     let configured_id = find_local_node(&config.nodes, &config.address, &interfaces()).await?;
-    let node_config =
-        ResolvedConfig::new(config, configured_id, Layout::load(config, configured_id)?);
+    let node_config = ResolvedConfig::load(config, configured_id)?;
     let mut discovery = discover(&node_config.config, node_config.node_id)?;
+    discovery.registry.clone_from(&node_config.registry);
     discovery.disable_formatting();
     discovery.keys = None;
     Ok((node_config, discovery))
@@ -258,6 +258,7 @@ impl StoppedNode {
         let topology = topology.map_err(|_| DiscoveryError::Interrupted)??;
         let node_id = node_config.node_id;
         let topology = Arc::new(topology);
+        topology.load_state_drives().await;
         let ca = CaManager::load(&topology).await?;
         if let Err(error) = check_peers_share_ca(node_config, &ca).await {
             topology.close().await;
@@ -300,7 +301,7 @@ impl StoppedNode {
             _ => error.into(),
         })?;
         let mut state = State::clone(&local_state.state());
-        let pools: BTreeSet<u16> = self.topology.sets.iter().map(|set| set.id.0).collect();
+        let pools: BTreeSet<u16> = self.topology.sets().iter().map(|set| set.id.0).collect();
         let pool_notice = match recovery {
             RecoveryMode::Normal if pools.len() > 1 => MISSED_RELOCATION_NOTICE,
             RecoveryMode::Normal => "",
@@ -377,7 +378,7 @@ impl StoppedNode {
     /// Returns a warning if there are too many pools for that.
     fn search_both_pools(&self, state: &mut State) -> Result<&'static str, RecoverError> {
         check_pools(state, &self.topology)?;
-        let configured = self.topology.sets.iter().map(|set| set.id.0);
+        let configured = self.topology.sets().iter().map(|set| set.id.0);
         // Other nodes may be running without a decommissioned pool.
         let is_used = |pool: &u16| state.has_pool(*pool) && !state.pools.is_decommissioned(*pool);
         let pools = configured.filter(is_used).collect();
@@ -541,7 +542,7 @@ mod tests {
         let command = ["sarsen", "server"].map(OsString::from);
         let variables = BTreeMap::from([("SARSEN_DEV".to_owned(), "on".to_owned())]);
         let config = load(command.into_iter().chain(drives), &variables).unwrap();
-        let place = ResolvedConfig::new(&config, NodeId::new(1), Layout::default());
+        let place = ResolvedConfig::load(&config, NodeId::new(1)).unwrap();
         let discovery = discover(&place.config, place.node_id).unwrap();
         StoppedNode::open(&place, discovery, LossConsent::Prompt)
             .await

@@ -1,37 +1,100 @@
 //! The configuration with permanent node and pool numbers applied.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
 
-use server_config::{Config, Endpoint, Pool};
+use server_config::{Config, Endpoint};
 use types::NodeId;
 
-use crate::cluster::layout::Layout;
+use crate::cluster::registry::{Registry, names_of};
+use crate::drives::discovery::{
+    DiscoveryError, DriveDiscovery, discover_with_arguments, local_paths,
+};
 
-/// This node's ID and configuration, renumbered according to the layout.
+/// This node's ID and configuration, renumbered according to the registry.
 #[derive(Clone)]
 pub struct ResolvedConfig {
     /// This node's permanent ID.
     pub node_id: NodeId,
-    /// The address of each node.
+    /// The address of each node at startup.
     pub nodes: BTreeMap<NodeId, String>,
     /// The renumbered configuration.
     pub config: Config,
-    /// The layout at startup.
-    pub(crate) layout: Layout,
+    /// The registry at startup.
+    pub(crate) registry: Registry,
+    /// The paths of this node's drives in the original arguments.
+    argument_paths: BTreeSet<PathBuf>,
 }
 
 impl ResolvedConfig {
-    /// Applies `layout`. `configured_id` is this node's number in the original drive arguments.
-    pub(crate) fn new(original: &Config, configured_id: NodeId, layout: Layout) -> Self {
-        let config = layout.renumber(original);
+    /// Applies `registry`. `configured_id` is this node's number in the original drive arguments.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the arguments cannot define a new pool, or give this node no registered drive.
+    pub(crate) fn new(
+        original: &Config,
+        configured_id: NodeId,
+        registry: Registry,
+    ) -> Result<Self, DiscoveryError> {
+        let config = registry
+            .resolve(original)
+            .map_err(|error| DiscoveryError::Arguments(error.to_string()))?;
+        if let Some(problem) = config.pools.iter().find_map(|pool| pool.problem.clone()) {
+            return Err(DiscoveryError::Arguments(problem));
+        }
         let address = original.nodes.get(&configured_id);
-        let mut nodes = config.nodes.iter();
-        let node_id = nodes.find(|(_, node)| Some(*node) == address);
-        Self {
+        let node_id = config.nodes.iter().find(|(_, node)| Some(*node) == address);
+        let address = address.map(ToString::to_string).unwrap_or_default();
+        if !names(original)
+            .intersection(&names(&config))
+            .any(|(node, _)| *node == address)
+        {
+            return Err(DiscoveryError::NotRegistered);
+        }
+        Ok(Self {
             node_id: node_id.map_or(configured_id, |(node_id, _)| *node_id),
             nodes: addresses(&config),
+            argument_paths: local_paths(original, configured_id),
             config,
-            layout,
+            registry,
+        })
+    }
+
+    /// Applies the registry on the local drives. Blocks.
+    pub(crate) fn load(original: &Config, configured_id: NodeId) -> Result<Self, DiscoveryError> {
+        let registry = Registry::load(original, configured_id);
+        // A single node cannot start under a wrong number.
+        let registry = if original.nodes.len() < 2 {
+            registry.unwrap_or_default()
+        } else {
+            registry?
+        };
+        Self::new(original, configured_id, registry)
+    }
+
+    /// Inspects this node's drives. Blocks.
+    pub(crate) fn discover(&self) -> Result<DriveDiscovery, DiscoveryError> {
+        let mut discovery =
+            discover_with_arguments(&self.config, self.node_id, self.argument_paths.clone())?;
+        discovery.registry.clone_from(&self.registry);
+        if self.nodes.len() > 1 {
+            discovery.joins_existing = self.registry.revision > 0;
+            discovery.pending_pools = self.registry.pending_pools(&self.config);
+        }
+        Ok(discovery)
+    }
+
+    /// Warns of the drives in the arguments that are not part of the deployment.
+    pub(crate) fn log_ignored_drives(&self, original: &Config) {
+        let ignored = &names(original) - &names(&self.config);
+        if let Some((address, path)) = ignored.first() {
+            let first = format!("{address}{}", path.display());
+            tracing::warn!(
+                count = ignored.len(),
+                first,
+                "ignoring drive arguments that are not registered; remove them, or run `sarsen admin layout add`"
+            );
         }
     }
 
@@ -40,13 +103,6 @@ impl ResolvedConfig {
         let first = self.config.pools.iter().take(1);
         let drives = first.flat_map(|pool| pool.sets.iter().flatten());
         drives.map(|drive| drive.node).collect()
-    }
-
-    /// Returns the pools in which `node` has drives.
-    pub(crate) fn pools_of(&self, node: NodeId) -> BTreeSet<u16> {
-        let has_drives = |pool: &&Pool| pool.sets.iter().flatten().any(|drive| drive.node == node);
-        let pools = self.config.pools.iter().filter(has_drives);
-        pools.map(|pool| pool.number).collect()
     }
 
     /// Returns one canonical drive list per pool, for comparison between nodes.
@@ -77,5 +133,13 @@ fn addresses(config: &Config) -> BTreeMap<NodeId, String> {
     let nodes = config.nodes.iter();
     nodes
         .map(|(node, address)| (*node, address.to_string()))
+        .collect()
+}
+
+fn names(config: &Config) -> BTreeSet<(String, &std::path::Path)> {
+    config
+        .pools
+        .iter()
+        .flat_map(|pool| names_of(pool, config))
         .collect()
 }

@@ -4,9 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_state::{
-    ClusterSecret, ClusterState, ClusterStateConfig, NodeCa, NodeConfig, ProposeError,
-};
+use cluster_state::{ClusterSecret, ClusterState, ClusterStateConfig, NodeCa, ProposeError};
 use drive::Drive;
 use futures_util::future::LocalBoxFuture;
 use maintenance::{ClusterBucketState, StoreSync};
@@ -21,13 +19,15 @@ use tokio::time::{Instant, sleep};
 use types::{DeploymentId, NodeId};
 
 use crate::cluster::acceptor_storage::AcceptorStorage;
-use crate::cluster::bootstrapper::{BootstrapError, Bootstrapper};
+use crate::cluster::bootstrapper::{BootstrapError, Bootstrapper, NOT_REGISTERED_HINT};
 use crate::cluster::ca_sync::CaSync;
 use crate::cluster::forwarding::LeaseRouter;
 use crate::cluster::handle::{ClusterHandle, StatusPublisher};
-use crate::cluster::layout::Layout;
+use crate::cluster::local_drives::DriveSync;
 use crate::cluster::messages::BootstrapDecision;
 use crate::cluster::node_ca::CaManager;
+use crate::cluster::registry::{Registry, write_registry};
+use crate::cluster::registry_sync::{PeerSync, fetch_registry, reject_removed_nodes};
 use crate::cluster::relay::Relay;
 use crate::cluster::resolved_config::format_addresses;
 use crate::cluster::root_key::RootKey;
@@ -40,8 +40,8 @@ use crate::cluster::{
 };
 use crate::drives::degraded::{open_cluster_state, prepare_read_only};
 use crate::drives::discovery::{
-    DiscoveryError, DriveDiscovery, SecretError, Topology, demote_rolled_back, discover,
-    has_fewer_pools, log_positions, random, reopen_rolled_back, update_shares,
+    DiscoveryError, DriveDiscovery, SecretError, Topology, demote_rolled_back, has_fewer_pools,
+    log_positions, random, reopen_rolled_back, update_shares,
 };
 use crate::drives::drive_handle::{DriveHandle, UNKNOWN_DRIVE_ID, is_online};
 use crate::drives::offline_drive::OfflineDrive;
@@ -54,12 +54,17 @@ const RAFT_READY_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a detached node waits for its peers before it restarts to probe its drives again.
 const DETACHED_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
+const REGISTRATION_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// How long startup waits for other nodes to report their drives.
 const DRIVE_REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The open components of a node that is ready to serve.
 pub struct StartedNode {
+    /// The startup configuration, with the numbers and drives of the registry.
+    pub config: Config,
+    /// The tasks of a single node. In a cluster, `cluster_handle` has them.
+    pub tasks: JoinSet<()>,
     /// The erasure sets and their drives.
     pub topology: Arc<Topology>,
     /// This node's replica of the cluster state.
@@ -158,12 +163,14 @@ pub fn start_node<'a>(
     Box::pin(async move {
         let config = context.config;
         let root = config.root.as_ref().ok_or(ClusterError::NoCredential)?;
-        let node_config = resolve_config(config, acceptor.configured_id).await?;
+        let key = derive_join_key(config, root).await?;
+        let node_config = resolve_config(config, acceptor.configured_id, &key).await?;
         let discovery = discover_drives(&node_config).await?;
-        let bootstrapper = Arc::new(new_bootstrapper(&node_config, root, &discovery).await?);
-        acceptor.accept_joins(Arc::clone(&bootstrapper), node_config.layout.revision > 0);
+        let bootstrapper = Arc::new(new_bootstrapper(&node_config, key, &discovery)?);
+        acceptor.accept_joins(Arc::clone(&bootstrapper), node_config.registry.revision > 0);
         let (node_config, topology, received_ca) =
             join_or_bootstrap(config, acceptor, node_config, &bootstrapper, discovery).await?;
+        node_config.log_ignored_drives(config);
         let node_config = Arc::new(node_config);
 
         let mut tasks = JoinSet::new();
@@ -174,7 +181,18 @@ pub fn start_node<'a>(
         let gossip = GossipSender::new(&peers);
         let members = start_gossip(acceptor, &topology, &host, Arc::clone(&gossip)).await?;
         let cluster_state = start_raft(&node_config, &topology, &members, &peers).await?;
+        *bootstrapper.cluster_state.lock() = Arc::downgrade(&cluster_state);
         gossip.follow_probes(&cluster_state);
+        let peer_sync = PeerSync {
+            topology: Arc::clone(&topology),
+            cluster_state: Arc::clone(&cluster_state),
+            members: Arc::clone(&members),
+            peers: Arc::clone(&peers),
+            host: Arc::clone(&host),
+            acceptor: Arc::clone(acceptor),
+            control: Arc::clone(context.control),
+        };
+        tasks.spawn(peer_sync.run());
         tasks.spawn(abort_when_raft_stops(&cluster_state, context.control));
         tasks.spawn(Arc::clone(&node_ca).follow(Arc::clone(&cluster_state)));
         let keys = new_root_key(config, &cluster_state, &node_ca, &topology);
@@ -202,16 +220,19 @@ pub fn start_node<'a>(
         let (store, sources) =
             start_store(context, acceptor, &host, &publisher, &peers, &mut tasks)?;
         admitted_drives::fence_admitted(&store, &cluster_state, &admitted).await;
-        let local_drives = topology.local_handles();
-        local_drives.for_each(|handle| export_drive(&host, Arc::clone(handle) as _));
+        maintenance::load_layouts(&store).await;
+        let drive_sync = DriveSync::new(&topology, &cluster_state, &store, Some(Arc::clone(&host)));
+        tasks.spawn(drive_sync.run());
         tasks.spawn(Arc::clone(&publisher).run());
-        tasks.spawn(expansion::run(Arc::clone(&publisher), bootstrapper));
+        tasks.spawn(expansion::run(Arc::clone(&publisher)));
         if !cluster_state.is_read_only() {
             wait_for_leases(&publisher, &mut tasks).await;
         }
         // Nodes that start together have only just exported their drives.
         wait_for_drives(&topology).await;
         Ok(StartedNode {
+            config: node_config.config.clone(),
+            tasks: JoinSet::new(),
             topology,
             cluster_state,
             store,
@@ -238,27 +259,48 @@ pub fn start_node<'a>(
 ///
 /// Fails if the drives contradict the configuration or need a newer release.
 pub fn check_drives(config: &Config, configured_id: NodeId) -> Result<(), ClusterError> {
-    let is_single_node = config.nodes.len() < 2;
-    let discovery = if is_single_node {
-        discover(config, configured_id)?
-    } else {
+    if config.nodes.len() > 1 {
         config.root.as_ref().ok_or(ClusterError::NoCredential)?;
-        let layout = Layout::load(config, configured_id)?;
-        discover_in_cluster(&ResolvedConfig::new(config, configured_id, layout))?
-    };
+    }
+    let discovery = ResolvedConfig::load(config, configured_id)?.discover()?;
     discovery.check_recorded_pools()?;
     Ok(discovery.check()?)
 }
 
-/// Applies the node and pool numbers that are stored on the local drives to `config`.
+/// Applies the registry on the local drives to `config`, or a newer one from the peers if the
+/// arguments name other drives: those may have been added while this node was offline.
 async fn resolve_config(
     config: &Config,
     configured_id: NodeId,
+    key: &JoinKey,
 ) -> Result<ResolvedConfig, DiscoveryError> {
     let task_config = config.clone();
-    let layout = spawn_blocking(move || Layout::load(&task_config, configured_id)).await;
-    let layout = layout.map_err(|_| DiscoveryError::Interrupted)??;
-    Ok(ResolvedConfig::new(config, configured_id, layout))
+    let registry = spawn_blocking(move || Registry::load(&task_config, configured_id)).await;
+    let registry = registry.map_err(|_| DiscoveryError::Interrupted)??;
+    let is_new = registry.revision == 0;
+    let resolve = |registry| ResolvedConfig::new(config, configured_id, registry);
+    let local = resolve(registry.clone());
+    if local.is_ok() && is_new || registry.knows_all(config) {
+        return local;
+    }
+    let peers = config
+        .nodes
+        .iter()
+        .filter(|(node, _)| **node != configured_id);
+    let peers = Vec::from_iter(peers.map(|(_, address)| address.to_string()));
+    let mut log_timer = WaitLogTimer::new();
+    while let Some(newer) =
+        fetch_registry(peers.clone(), std::slice::from_ref(key), &registry).await
+    {
+        match resolve(newer) {
+            Err(reason) if is_new && log_timer.is_due() => {
+                tracing::warn!(%reason, "{NOT_REGISTERED_HINT}")
+            }
+            Err(_) if is_new => sleep(REGISTRATION_POLL_INTERVAL).await,
+            resolved => return resolved,
+        }
+    }
+    local
 }
 
 fn new_root_key(
@@ -334,14 +376,15 @@ async fn register_drives(
 /// Starts accepting and making node connections, under the newest CA that can be found.
 async fn connect(
     acceptor: &Arc<PeerAcceptor>,
-    node_config: &Arc<ResolvedConfig>,
-    topology: &Topology,
+    node_config: &ResolvedConfig,
+    topology: &Arc<Topology>,
     ca: &Arc<CaManager>,
     tasks: &mut JoinSet<()>,
 ) -> (Arc<RpcServer>, Arc<Peers>) {
-    let mut sync = CaSync::new(acceptor, node_config, ca);
+    let mut sync = CaSync::new(acceptor, topology, ca);
     sync.check_at_startup().await;
     let (host, peers) = acceptor.accept_peers(node_config, ca);
+    reject_removed_nodes(topology, &host);
     tasks.spawn(sync.run(Arc::clone(&peers)));
     for handle in topology
         .handles()
@@ -384,15 +427,8 @@ async fn wait_for_leases(publisher: &Arc<StatusPublisher>, tasks: &mut JoinSet<(
 
 async fn discover_drives(node_config: &ResolvedConfig) -> Result<DriveDiscovery, DiscoveryError> {
     let node_config = node_config.clone();
-    let discovery = spawn_blocking(move || discover_in_cluster(&node_config)).await;
+    let discovery = spawn_blocking(move || node_config.discover()).await;
     discovery.map_err(|_| DiscoveryError::Interrupted)?
-}
-
-fn discover_in_cluster(node_config: &ResolvedConfig) -> Result<DriveDiscovery, DiscoveryError> {
-    let mut discovery = discover(&node_config.config, node_config.node_id)?;
-    discovery.joins_existing = node_config.layout.revision > 0;
-    discovery.pending_pools = node_config.layout.pending_pools(&node_config.config);
-    Ok(discovery)
 }
 
 /// Waits briefly for all drives to come online.
@@ -409,14 +445,14 @@ async fn wait_for_drive_reports(topology: &Topology, nodes: BTreeSet<NodeId>) {
     poll_briefly(|| nodes.iter().all(has_reported)).await;
 }
 
-async fn poll_briefly(condition: impl Fn() -> bool) {
+pub(crate) async fn poll_briefly(condition: impl Fn() -> bool) {
     let deadline = Instant::now() + DRIVE_REPORT_TIMEOUT;
     while !condition() && Instant::now() < deadline {
         sleep(POLL_INTERVAL).await;
     }
 }
 
-fn export_drive(host: &RpcServer, drive: Arc<dyn Drive>) {
+pub(crate) fn export_drive(host: &RpcServer, drive: Arc<dyn Drive>) {
     let pos = drive.identity();
     host.attach_drive((pos.pool, pos.set, pos.drive_index), drive);
 }
@@ -463,6 +499,10 @@ fn start_store(
     };
     let nodes = &publisher.node_config.config.nodes;
     let address = nodes.get(&node_id).map(ToString::to_string);
+    let context = StartupContext {
+        config: &publisher.node_config.config,
+        ..*context
+    };
     let (store, sources) = context
         .open_store(
             address,
@@ -487,20 +527,23 @@ fn all_slots_leased(cluster_state: &ClusterState) -> bool {
     !state.leases.is_empty() && state.leases.iter().all(|lease| lease.node > 0)
 }
 
-async fn new_bootstrapper(
-    node_config: &ResolvedConfig,
-    root: &Credential,
-    discovery: &DriveDiscovery,
-) -> Result<Bootstrapper, ClusterError> {
+async fn derive_join_key(config: &Config, root: &Credential) -> Result<JoinKey, DiscoveryError> {
     let user = root.access_key.clone();
     let password = root.secret_key.clone();
     let key = spawn_blocking(move || JoinKey::derive(&user, password.expose())).await;
     let key = key.map_err(|_| DiscoveryError::Interrupted)?;
     // With a configured secret, the root credential alone must not be enough to obtain it.
-    let key = match &node_config.config.cluster_secret {
+    Ok(match &config.cluster_secret {
         Some(secret) => key.bound_to(secret.expose()),
         None => key,
-    };
+    })
+}
+
+fn new_bootstrapper(
+    node_config: &ResolvedConfig,
+    key: JoinKey,
+    discovery: &DriveDiscovery,
+) -> Result<Bootstrapper, ClusterError> {
     // Writing the acceptor state creates its directory, which would then look like a replacement
     // drive.
     let mut blanks = discovery.blank_dirs();
@@ -524,7 +567,7 @@ async fn new_bootstrapper(
 }
 
 /// Determines the deployment and its secret, then formats and opens the drives. A node without
-/// formatted drives also receives the layout and node CA from its peers.
+/// formatted drives also receives the registry and node CA from its peers.
 async fn join_or_bootstrap(
     config: &Config,
     acceptor: &PeerAcceptor,
@@ -565,29 +608,29 @@ async fn join_or_bootstrap(
     if configured.is_some_and(|configured| configured != decision.secret) {
         return Err(ClusterError::SecretMismatch);
     }
-    let received = Layout::parse(&decision.layout).filter(|_| local.is_none());
-    if let Some(layout) =
-        received.filter(|received| received.revision > node_config.layout.revision)
+    let received = Registry::parse(&decision.registry).filter(|_| local.is_none());
+    if let Some(registry) =
+        received.filter(|received| received.version() > node_config.registry.version())
     {
-        node_config = ResolvedConfig::new(config, acceptor.configured_id, layout);
+        node_config = ResolvedConfig::new(config, acceptor.configured_id, registry)?;
         discovery = discover_drives(&node_config).await?;
     }
-    if local.is_none() && node_config.layout.revision > 0 {
-        // Persist the layout first: the drives are formatted with its numbers, and the next start
+    if local.is_none() && node_config.registry.revision > 0 {
+        // Persist the registry first: the drives are formatted with its numbers, and the next start
         // does not fetch it again.
         let blanks = discovery.blank_dirs();
-        let layout = node_config.layout.to_json();
-        let write_layout = move || {
-            blanks
-                .iter()
-                .for_each(|path| expansion::write_layout(path, &layout))
+        let registry = node_config.registry.to_json();
+        let write = move || {
+            for path in blanks {
+                write_registry(&path, &registry);
+            }
         };
-        spawn_blocking(write_layout)
+        spawn_blocking(write)
             .await
             .map_err(|_| DiscoveryError::Interrupted)?;
     }
     let topology = Arc::new(format_and_open(discovery, &decision).await?);
-    decision.layout = node_config.layout.to_json();
+    decision.registry = node_config.registry.to_json();
     let received_ca = std::mem::take(&mut decision.node_ca);
     bootstrapper.finish(decision, &topology);
     tracing::info!(deployment = %topology.deployment, node = %node_config.node_id, "joined deployment");
@@ -658,13 +701,6 @@ async fn start_raft(
     members: &Arc<Membership>,
     peers: &Arc<Peers>,
 ) -> Result<Arc<ClusterState>, ClusterError> {
-    let node = |(node, address): (&NodeId, &String)| {
-        let config = NodeConfig {
-            address: address.clone(),
-            pools: node_config.pools_of(*node),
-        };
-        (node.as_u64(), config)
-    };
     let live_members = Arc::clone(members);
     let live = move || {
         let alive = live_members.live_members();
@@ -674,11 +710,11 @@ async fn start_raft(
         drives: topology.drives(),
         added_drives: topology.added.clone(),
         has_removed_drives: has_fewer_pools(topology).await,
-        was_bootstrapped: node_config.layout.deployment == topology.deployment.to_string(),
+        was_bootstrapped: node_config.registry.deployment == topology.deployment.to_string(),
         secret: topology.secret.clone(),
         node: node_config.node_id.as_u64(),
-        nodes: node_config.nodes.iter().map(node).collect(),
-        removed_nodes: node_config.layout.removed_nodes(&node_config.config),
+        nodes: topology.raft_nodes(),
+        removed_nodes: node_config.registry.former_nodes(&topology.nodes()),
         transport: Arc::new(RaftRpcClient(Arc::clone(peers))),
         live_nodes: Arc::new(live),
         snapshot_every: cluster_state::SNAPSHOT_INTERVAL_ENTRIES,

@@ -2,11 +2,12 @@
 //! drive admission).
 
 use cluster_state::{ClusterState, Command};
-use drive::{Drive, LocalDrive, RebuildState};
+use drive::{Drive, Identity, LocalDrive, RebuildState};
 use futures_util::future::BoxFuture;
 use store::{Store, VerifiedDrive};
+use types::Epoch;
 
-use crate::drives::discovery::{Topology, find_position};
+use crate::drives::discovery::Topology;
 use crate::drives::state_init::{drive_entry, rebuilding_drives};
 
 /// Returns a drive's position and the membership epoch that its rebuild must cover.
@@ -19,17 +20,25 @@ pub(crate) fn rebuild_target(
     cluster_state: &ClusterState,
 ) -> Option<VerifiedDrive> {
     let identity = drive.identity();
-    let (set, index) = find_position(&topology.sets, &identity)?;
+    let (pool, drive) = (identity.pool, topology.number_of(&identity));
     let view = cluster_state.view();
+    let admissions = view.admissions(pool);
+    let rows = view
+        .layouts
+        .get(&pool)?
+        .rows
+        .iter()
+        .filter(|row| row.drives.contains(&drive));
+    let fence = rows.map(|row| row.effective_fence(&admissions)).max();
     let assigned = view
         .assignments
         .get(&(identity.pool, identity.set, identity.drive_index));
     assigned
         .is_some_and(|assigned| !assigned.in_quorum)
         .then(|| VerifiedDrive {
-            set,
-            drive_index: index,
-            membership_epoch: view.membership_epoch(identity.pool, identity.set),
+            pool,
+            drive,
+            membership_epoch: Epoch::from_u64(fence.unwrap_or(0)),
         })
 }
 
@@ -62,7 +71,7 @@ pub(crate) fn readmit<'a>(
             {
                 Ok(_) => {
                     drive.record_admission();
-                    propagate_admission(topology, cluster_state, store, pool, set).await;
+                    propagate_admission(topology, cluster_state, store, &identity).await;
                 }
                 Err(error) => {
                     tracing::error!(%path, %error, "failed to readmit drive; will retry");
@@ -72,7 +81,7 @@ pub(crate) fn readmit<'a>(
     })
 }
 
-/// Applies the newest admission of a set to the store.
+/// Applies the newest admission of a drive to the store, and returns its epoch.
 ///
 /// In a cluster this must follow Raft order: an admission applied ahead of a grant would give an
 /// expired lease a new fence.
@@ -80,14 +89,18 @@ pub(crate) async fn propagate_admission(
     topology: &Topology,
     cluster_state: &ClusterState,
     store: &Store,
-    pool: u16,
-    set: u16,
-) {
+    identity: &Identity,
+) -> Epoch {
+    let epoch =
+        cluster_state
+            .view()
+            .admission_epoch((identity.pool, identity.set, identity.drive_index));
     if topology.is_single_node() {
-        store.admit_drive(pool, set, cluster_state.view().membership_epoch(pool, set));
+        store.admit_drive(identity.pool, topology.number_of(identity), epoch);
     } else {
         store.catch_up().await;
     }
+    epoch
 }
 
 /// Makes a rebuilt drive count toward quorum.
@@ -96,6 +109,7 @@ pub(crate) async fn propagate_admission(
 /// drives. The cluster state is updated before the drive; an interruption only causes another
 /// rebuild.
 pub(crate) fn activate<'a>(
+    topology: &'a Topology,
     cluster_state: &'a ClusterState,
     drive: &'a LocalDrive,
 ) -> BoxFuture<'a, ()> {
@@ -103,8 +117,13 @@ pub(crate) fn activate<'a>(
         let entry = drive_entry(&drive.identity());
         let id = drive.identity().drive;
         let path = drive.endpoint();
+        // Any other drive receives the records when it becomes a member of the mirror.
+        let stores_state = topology
+            .state_drives()
+            .iter()
+            .any(|member| member.identity().drive == id);
         match cluster_state.repair_copies().await {
-            Ok(complete) if complete.contains(&id) => {}
+            Ok(complete) if complete.contains(&id) || !stores_state => {}
             Ok(_) => {
                 return tracing::error!(%path, "rebuilt drive has an incomplete copy of the cluster state");
             }

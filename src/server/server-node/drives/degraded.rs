@@ -28,7 +28,7 @@ fn is_writable(drive: &dyn Drive) -> bool {
 
 /// Returns how many more writable drives this node needs to store the cluster state.
 pub(crate) fn drives_needed(topology: &Topology) -> usize {
-    let drives = without_failed_pools(topology.drives());
+    let drives = without_failed_pools(topology.state_drives());
     let writable = drives.iter().filter(|drive| is_writable(drive.as_ref()));
     (drives.len() / 2 + 1).saturating_sub(writable.count())
 }
@@ -43,10 +43,11 @@ pub(crate) fn open_cluster_state(
     config: ClusterStateConfig,
 ) -> BoxFuture<'_, Result<Arc<ClusterState>, StateInitError>> {
     Box::pin(async move {
+        topology.load_state_drives().await;
         let mut opened = match drives_needed(topology) {
             0 => ClusterState::open(config.clone()).await,
             // A cluster node can continue on one of two drives.
-            1 if config.drives.len() == 2 && !topology.is_single_node() => {
+            1 if topology.state_drives().len() == 2 && !topology.is_single_node() => {
                 ClusterState::open(config.clone()).await
             }
             _ => Err(cluster_state::Error::TooFewDrives),
@@ -122,7 +123,7 @@ async fn can_store_state(topology: &Topology) -> bool {
     if drives_needed(topology) > 0 {
         return false;
     }
-    let drives = without_failed_pools(topology.drives());
+    let drives = without_failed_pools(topology.state_drives());
     let readable = join_all(drives.iter().map(|drive| can_read_records(drive.as_ref()))).await;
     2 * readable.into_iter().filter(|readable| *readable).count() > drives.len()
 }

@@ -6,6 +6,7 @@ mod deployment_record;
 mod dry_run;
 mod error;
 mod expansion;
+mod hardware;
 mod inspect;
 mod metadata_dir;
 mod minio_drive;
@@ -17,7 +18,7 @@ mod secret;
 mod sets;
 mod shares;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
@@ -30,7 +31,7 @@ use drive::{
 };
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use server_config::{Config, Endpoint, KmsConfig, Pool};
+use server_config::{Config, Endpoint, KmsConfig, NodeAddress, Pool};
 use server_host::fs_check::FsPolicy;
 use server_host::{descriptors_max, memory_max};
 use server_telemetry::broadcast::Broadcaster;
@@ -38,6 +39,8 @@ use server_telemetry::storage_trace::TraceChannel;
 use tokio::task::JoinSet;
 use types::{DeploymentId, DriveId, NodeId};
 
+use crate::cluster::ResolvedConfig;
+use crate::cluster::registry::Registry;
 use crate::drives::discovery::deployment_record::DeploymentRecord;
 use crate::drives::discovery::inspect::{
     DriveDir, assign_positions, check_any_usable, check_file_systems, check_read_quorum,
@@ -49,12 +52,14 @@ use crate::drives::discovery::required_keys::RequiredKeys;
 use crate::drives::discovery::sets::{configured_sets, restore_pool_numbers};
 use crate::drives::drive_handle::{DriveHandle, UNKNOWN_DRIVE_ID, identity_at};
 use crate::drives::offline_drive::OfflineDrive;
+use crate::drives::pool_view::RowCache;
 
 pub(crate) use bootstrap_files::reinstate_key_versions;
 pub use bootstrap_files::{flush_bootstrap_files, maintain_bootstrap_files};
 pub use deployment_record::{is_new_machine, record_pools};
 pub use error::DiscoveryError;
 pub(crate) use expansion::check_strength;
+pub(crate) use hardware::Hardware;
 pub use inspect::INSPECT_TIMEOUT;
 pub(crate) use inspect::run_parallel;
 pub(crate) use inspect::{EMPTY_DIR, MOUNT_MISSING};
@@ -89,8 +94,14 @@ pub struct Topology {
     pub(crate) required_keys: Mutex<RequiredKeys>,
     /// The ID of this node.
     pub node_id: NodeId,
-    /// The erasure sets of all pools, in pool order, including remote drives.
-    pub sets: Vec<SetLayout<Arc<DriveHandle>>>,
+    /// The drives and nodes at startup, which lead to the current ones.
+    pub(crate) hardware: Hardware,
+    /// The pool and number of the local drives that this node does not need in order to start.
+    pub(crate) released_drives: Mutex<Vec<(u16, u16)>>,
+    /// Held while the shares of the secret are rewritten.
+    pub(crate) share_lock: Mutex<()>,
+    /// See [`Self::pool_views`].
+    pub(crate) row_cache: RowCache,
     /// Whether all local drives are new, so that they hold no cluster state.
     pub(crate) fresh: bool,
     /// Local drives that were formatted for newly added pools.
@@ -114,14 +125,17 @@ pub(crate) struct DirPolicy {
 }
 
 impl Topology {
-    /// Returns all drive handles, in set order.
+    /// Returns the handles of all drives but removed ones, in set order.
     pub fn handles(&self) -> impl Iterator<Item = &Arc<DriveHandle>> {
-        self.sets.iter().flat_map(|set| &set.drives)
+        self.sets()
+            .iter()
+            .flat_map(|set| &set.drives)
+            .filter(|handle| !handle.is_removed())
     }
 
     /// Returns the handle at `index` in a set. `set` indexes the sets of all pools.
     pub fn handle(&self, set: usize, index: usize) -> Option<&Arc<DriveHandle>> {
-        self.sets.get(set)?.drives.get(index)
+        self.sets().get(set)?.drives.get(index)
     }
 
     /// Returns the handles of this node's drives, including offline ones.
@@ -132,7 +146,7 @@ impl Topology {
 
     /// Returns the numbers of all listed pools.
     pub fn pools(&self) -> BTreeSet<u16> {
-        self.sets.iter().map(|set| set.id.0).collect()
+        self.sets().iter().map(|set| set.id.0).collect()
     }
 
     /// Returns all nodes that own a drive.
@@ -208,13 +222,20 @@ pub(crate) fn open_with_limits(
     }
     let no_remote =
         |_, identity| Arc::new(OfflineDrive::new(identity, "not a node")) as Arc<dyn Drive>;
-    let mut discovery = discover(config, NodeId::new(1))?;
+    let mut discovery = ResolvedConfig::load(config, NodeId::new(1))?.discover()?;
+    if discovery.has_lost_metadata() {
+        // The registry names peers, and only a cluster's startup checks their drives.
+        return Err(DiscoveryError::NotBootstrapped);
+    }
     discovery.limits = limits.unwrap_or(discovery.limits);
     discovery.format_and_open(None, no_remote)
 }
 
 /// The result of inspecting this node's drive directories.
 pub struct DriveDiscovery {
+    pub(crate) registry: Registry,
+    argument_paths: BTreeSet<PathBuf>,
+    nodes: BTreeMap<NodeId, NodeAddress>,
     pools: Vec<Pool>,
     allow_weaker_pool: bool,
     sets: Vec<SetLayout<Endpoint>>,
@@ -247,8 +268,28 @@ pub struct DriveDiscovery {
 ///
 /// Fails if the directories are unusable or contradict the configuration.
 pub fn discover(config: &Config, node_id: NodeId) -> Result<DriveDiscovery, DiscoveryError> {
+    discover_with_arguments(config, node_id, local_paths(config, node_id))
+}
+
+/// Returns the paths of a node's drives.
+pub(crate) fn local_paths(config: &Config, node_id: NodeId) -> BTreeSet<PathBuf> {
+    let drives = config.pools.iter().flat_map(|pool| &pool.sets).flatten();
+    drives
+        .filter(|drive| drive.node == node_id)
+        .map(|drive| drive.path.clone())
+        .collect()
+}
+
+/// Like [`discover`], for a configuration in which the registry has added to the `argument_paths`.
+/// An unsuitable directory among those additions stays offline instead of failing the start,
+/// because only a running server can remove it.
+pub(crate) fn discover_with_arguments(
+    config: &Config,
+    node_id: NodeId,
+    argument_paths: BTreeSet<PathBuf>,
+) -> Result<DriveDiscovery, DiscoveryError> {
     let mut sets = configured_sets(&config.pools);
-    let mut dirs = inspect_dirs(&sets, node_id)?;
+    let mut dirs = inspect_dirs(&sets, node_id, &argument_paths)?;
     let record = DeploymentRecord::load(config, dirs.iter().map(|dir| &dir.path));
     inspect::check_not_too_new(&dirs, record.deployment())?;
     let has_peers = config.nodes.len() > 1;
@@ -256,7 +297,7 @@ pub fn discover(config: &Config, node_id: NodeId) -> Result<DriveDiscovery, Disc
         reset_interrupted_formats(&mut dirs);
         restore_pool_numbers(&mut sets, &mut dirs);
     }
-    check_file_systems(&dirs, config.fs_policy)?;
+    check_file_systems(&mut dirs, config.fs_policy)?;
     let is_blank_node = most_common_deployment(&dirs).is_none();
     if is_blank_node {
         reject_unusable(&mut dirs, has_peers)?;
@@ -279,6 +320,9 @@ pub fn discover(config: &Config, node_id: NodeId) -> Result<DriveDiscovery, Disc
         cores,
     );
     let mut discovery = DriveDiscovery {
+        registry: Registry::default(),
+        argument_paths,
+        nodes: config.nodes.clone(),
         pools: config.pools.clone(),
         allow_weaker_pool: config.allow_weaker_pool,
         sets,
@@ -477,11 +521,20 @@ impl DriveDiscovery {
             deployment,
             secret,
             secret_location: self.secret_location.clone(),
+            row_cache: RowCache::default(),
             has_shares: AtomicBool::new(false),
             record_dir: self.record.directory(),
             required_keys: Mutex::new(required_keys),
             node_id: self.node_id,
-            sets: sets.collect(),
+            hardware: Hardware {
+                sets: sets.collect(),
+                nodes: self.nodes.clone(),
+                registry: self.registry.clone(),
+                argument_paths: self.argument_paths.clone(),
+                ..Hardware::default()
+            },
+            released_drives: Mutex::default(),
+            share_lock: Mutex::default(),
             fresh,
             added: BTreeSet::new(),
             dir_policy: DirPolicy {
@@ -524,7 +577,7 @@ impl DriveDiscovery {
         let is_intact = |pool: &u16| 2 * dirs(*pool).filter(usable).count() > dirs(*pool).count();
         let has_intact_pool = (pools - &self.pending_pools).iter().any(is_intact);
         // Formatting would hide that a pool is lost, and take the place of its missing mounts.
-        self.defer_formatting(&self.unreadable_pools(pools));
+        self.defer_formatting(&self.possibly_unreadable_pools(pools));
         if self.has_peers && has_intact_pool {
             self.defer_formatting(&(pools - &self.pending_pools));
         }
@@ -637,7 +690,7 @@ impl DriveDiscovery {
             tracing::error!(path = %dir.path.display(), reason, "drive is offline");
             let is_member = |drive: &&DriveFormat| drive.identity.deployment == topology.deployment;
             let member = drive_format(&dir.found).filter(is_member);
-            let member = member.and_then(|drive| find_position(&topology.sets, &drive.identity));
+            let member = member.and_then(|drive| find_position(topology.sets(), &drive.identity));
             let local_handle = |(set, index): (usize, usize)| {
                 let handle = topology.handle(set, index);
                 handle.filter(|handle| handle.node() == topology.node_id)
@@ -667,8 +720,9 @@ fn attach_drive(topology: &mut Topology, dir: &DriveDir, drive: LocalDrive, iden
     if drive.status() == Status::ReadOnly {
         tracing::error!(path = %dir.path.display(), "drive is read-only");
     }
-    let pos = find_position(&topology.sets, identity);
-    let handle = pos.and_then(|(set, index)| topology.sets.get_mut(set)?.drives.get_mut(index));
+    let pos = find_position(topology.sets(), identity);
+    let handle =
+        pos.and_then(|(set, index)| topology.hardware.sets.get_mut(set)?.drives.get_mut(index));
     if let Some(handle) = handle {
         let endpoint = Endpoint {
             node: topology.node_id,

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Instant;
 
 use bytes::Bytes;
@@ -18,11 +18,16 @@ use server_host::clock_ms;
 use server_telemetry::storage_trace::{DriveTracer, TraceChannel, TracedReader};
 use types::{DataId, DeploymentId, DriveId, NodeId};
 
+use crate::cluster::registry::NO_NODE;
 use crate::drives::offline_drive::OfflineDrive;
 use crate::drives::sharing::find_backing;
 
 /// Placeholder ID for a drive that has not been identified yet.
 pub const UNKNOWN_DRIVE_ID: DriveId = DriveId::from_bytes([0; 16]);
+
+/// Offline reason for a drive that is no longer part of the deployment.
+pub(crate) const REMOVED_REASON: &str =
+    "drive was removed from the deployment; erase it before you add it again";
 
 /// Builds the identity of a drive at the given position.
 pub(crate) fn identity_at(
@@ -49,6 +54,8 @@ pub struct DriveHandle {
     endpoint: Endpoint,
     // Held only while a request is submitted, which never blocks.
     backend: RwLock<Backend>,
+    is_removed: AtomicBool,
+    stores_state: AtomicBool,
     reattachments: AtomicU64,
     attached_at_ms: AtomicU64,
     /// Traces the requests to a local drive.
@@ -103,6 +110,8 @@ impl DriveHandle {
     fn new(endpoint: Endpoint, backend: Backend, traces: Option<&TraceChannel>) -> Self {
         Self {
             tracer: traces.map(|traces| DriveTracer::new(traces, &endpoint.path)),
+            is_removed: AtomicBool::new(endpoint.node == NO_NODE),
+            stores_state: AtomicBool::new(true),
             endpoint,
             backend: RwLock::new(backend),
             reattachments: AtomicU64::new(0),
@@ -130,6 +139,28 @@ impl DriveHandle {
     /// Returns the node that owns this position.
     pub fn node(&self) -> NodeId {
         self.endpoint.node
+    }
+
+    /// Returns whether the handle only reserves the number of a removed drive.
+    pub fn is_removed(&self) -> bool {
+        self.is_removed.load(Ordering::Relaxed)
+    }
+
+    /// Marks the drive as removed. A local one stays open until the cluster state has left it.
+    pub(crate) fn mark_removed(&self) {
+        self.is_removed.store(true, Ordering::Relaxed);
+        if matches!(*self.backend.read(), Backend::Remote(_)) {
+            self.detach(REMOVED_REASON);
+        }
+    }
+
+    /// Returns whether a local drive counts for its node's copy of the cluster state.
+    pub(crate) fn stores_state(&self) -> bool {
+        self.stores_state.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn set_stores_state(&self, stores_state: bool) {
+        self.stores_state.store(stores_state, Ordering::Relaxed);
     }
 
     /// Returns the drive's path on its node.
@@ -282,7 +313,7 @@ impl Drive for DriveHandle {
         self.backend.read().drive().meta_scan(prefix)
     }
 
-    fn log_positions(&self) -> (u64, Vec<(u8, u64)>) {
+    fn log_positions(&self) -> (u64, Vec<(u16, u64)>) {
         self.backend.read().drive().log_positions()
     }
 }

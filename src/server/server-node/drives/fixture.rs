@@ -54,6 +54,7 @@ fn full_scan() -> Scan {
         delimiter: None,
         selector: VersionSelector::All,
         max_records: 1_000,
+        membership: types::Epoch::default(),
     }
 }
 
@@ -424,7 +425,7 @@ impl TestNode {
                 return self.assert_records_match(context).await;
             }
         }
-        let status: Vec<Status> = self.topology.sets[0]
+        let status: Vec<Status> = self.topology.sets()[0]
             .drives
             .iter()
             .map(|drive| drive.status())
@@ -447,7 +448,7 @@ impl TestNode {
         for drive in rebuilding_drives(&self.topology) {
             let target = rebuild_target(&self.topology, &drive, &self.cluster_state);
             if target.is_some_and(|target| verified.contains(&target)) {
-                activate(&self.cluster_state, &drive).await;
+                activate(&self.topology, &self.cluster_state, &drive).await;
             }
         }
         scan.stats()
@@ -469,6 +470,7 @@ impl TestNode {
                     record_key: Arc::new(RecordKey::from_bytes(record_key).unwrap()),
                     selector: VersionSelector::All,
                     frames: InlineFrames::All,
+                    membership: types::Epoch::default(),
                 };
                 for response in drive.read_records(request).await.unwrap() {
                     let record = response

@@ -14,7 +14,7 @@ use types::DataId;
 pub(crate) struct OfflineDrive {
     identity: Identity,
     reason: Arc<str>,
-    peer_positions: Vec<(u8, u64)>,
+    peer_positions: Vec<(u16, u64)>,
 }
 
 impl OfflineDrive {
@@ -118,7 +118,7 @@ impl Drive for OfflineDrive {
         self.fail()
     }
 
-    fn log_positions(&self) -> (u64, Vec<(u8, u64)>) {
+    fn log_positions(&self) -> (u64, Vec<(u16, u64)>) {
         (0, self.peer_positions.clone())
     }
 }

@@ -5,6 +5,7 @@
 //! its position and its log contains everything that it acknowledged. Stale drives and empty
 //! replacements are admitted and rebuilt (commit rule 10, drive admission).
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::thread;
 use std::time::{Duration, Instant};
@@ -17,7 +18,7 @@ use store::Store;
 use support::Backoff;
 use tokio::sync::{Mutex, oneshot};
 use tokio::task::JoinSet;
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{MissedTickBehavior, interval, sleep};
 use types::DriveId;
 
 use crate::drives::activation::propagate_admission;
@@ -28,10 +29,13 @@ use crate::drives::discovery::{
 use crate::drives::drive_handle::{
     DriveHandle, UNKNOWN_DRIVE_ID, close_in_background, identity_at,
 };
+use crate::drives::pool_view::PoolView;
 use crate::drives::state_init::{ABANDONED_POOL_REASON, drive_entry, is_quorum_member};
 
 /// Interval between probes of a drive.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
+/// Interval for checking whether a drive was added to this node.
+const ADDED_DRIVE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Interval for checking whether a detached drive is still referenced.
 const RELEASE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Initial backoff for a drive that failed to reattach, or failed again soon afterwards.
@@ -47,6 +51,8 @@ const NO_REBUILD_QUORUM: &str = "the directory is empty, and too few healthy dri
 const ROLLED_BACK: &str = "drive has lost acknowledged writes";
 /// Offline reason for a drive of a pending pool, which is not probed.
 const POOL_PENDING: &str = "pool is pending; restart this node to detect the drive";
+/// Offline reason for the empty directory of a drained drive, which is not formatted again.
+const DRAINED: &str = "the drive was drained and erased; run `sarsen admin layout remove`";
 /// Offline reason for a drive that cannot be rebuilt.
 const READ_ONLY: &str = "drive needs a rebuild but is read-only";
 
@@ -67,28 +73,42 @@ pub struct DriveMonitor {
 
 /// Spawns one probe task per local drive, so that a hung disk does not delay the others.
 pub fn spawn_probes(monitor: &Arc<DriveMonitor>) -> JoinSet<()> {
+    let monitor = Arc::clone(monitor);
     let mut tasks = JoinSet::new();
-    for (number, set) in monitor.topology.sets.iter().enumerate() {
-        let local = set.drives.iter().enumerate();
-        let local = local.filter(|(_, handle)| handle.node() == monitor.topology.node_id);
-        for (index, handle) in local {
-            let monitor = Arc::clone(monitor);
-            // Startup counts as the first probe.
-            let mut probe = ProbeState {
-                was_blank: handle.local().is_none(),
-                ..ProbeState::default()
-            };
-            tasks.spawn(async move {
-                let mut ticks = interval(PROBE_INTERVAL);
-                ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-                loop {
-                    ticks.tick().await;
-                    monitor.probe(number, index, &mut probe).await;
+    tasks.spawn(async move {
+        let mut probes = JoinSet::new();
+        let mut probed = BTreeSet::new();
+        loop {
+            for (number, set) in monitor.topology.sets().iter().enumerate() {
+                for (index, handle) in set.drives.iter().enumerate() {
+                    if handle.node() == monitor.topology.node_id && probed.insert((number, index)) {
+                        probes.spawn(probe_loop(
+                            Arc::clone(&monitor),
+                            number,
+                            index,
+                            handle.local().is_none(),
+                        ));
+                    }
                 }
-            });
+            }
+            sleep(ADDED_DRIVE_POLL_INTERVAL).await;
         }
-    }
+    });
     tasks
+}
+
+/// Startup, or the operator's request to add the drive, counts as the first probe.
+async fn probe_loop(monitor: Arc<DriveMonitor>, set: usize, index: usize, was_blank: bool) {
+    let mut probe = ProbeState {
+        was_blank,
+        ..ProbeState::default()
+    };
+    let mut ticks = interval(PROBE_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        monitor.probe(set, index, &mut probe).await;
+    }
 }
 
 /// State carried between the probes of one drive position.
@@ -224,12 +244,16 @@ impl DriveMonitor {
     /// Probes one drive position. Closes a failed drive, so that it can be unmounted, and attaches
     /// a usable one.
     pub(crate) async fn probe(&self, set: usize, index: usize, probe: &mut ProbeState) {
-        let Some(handle) = self.topology.handle(set, index) else {
+        let Some(handle) = self
+            .topology
+            .handle(set, index)
+            .filter(|handle| !handle.is_removed())
+        else {
             return;
         };
         // Read this before the drive's own position, so that concurrent writes do not look like a
         // rollback.
-        let acked = self.position_seen_by_peers(set, index);
+        let acked = self.position_seen_by_peers(&handle.identity());
         let mut guard = None;
         if let Some(drive) = handle.local() {
             // Makes older releases refuse the drive before they open its Raft log. The next probe
@@ -282,14 +306,11 @@ impl DriveMonitor {
 
     /// Returns the log position that other nodes recorded for a drive. They may report it only
     /// after the drive has been opened and trusted.
-    fn position_seen_by_peers(&self, set: usize, index: usize) -> u64 {
-        let handles = self.topology.sets.get(set).into_iter();
-        let handles = handles.flat_map(|set| &set.drives);
-        let others = handles
-            .filter(|handle| handle.node() != self.topology.node_id)
-            .count();
-        if others > 0 {
-            self.store.known_log_position(set, index)
+    fn position_seen_by_peers(&self, identity: &Identity) -> u64 {
+        let mut handles = self.topology.pool_drives(identity.pool);
+        if handles.any(|(_, handle)| handle.node() != self.topology.node_id) {
+            self.store
+                .known_log_position(identity.pool, self.topology.number_of(identity))
         } else {
             0
         }
@@ -351,8 +372,12 @@ impl DriveMonitor {
             return Err(reason.to_owned());
         }
         let expected = self.expected_identities(set, index, probe);
-        let identity = match classify(&found, &expected, policy, self.can_rebuild(set, index)) {
+        let can_rebuild = self.can_rebuild(&handle.identity());
+        let identity = match classify(&found, &expected, policy, can_rebuild) {
             ProbeResult::Unusable(reason) => return Err(reason),
+            ProbeResult::Blank if self.is_drained(&handle.identity()) => {
+                return Err(DRAINED.to_owned());
+            }
             ProbeResult::Blank if !probe.format_backoff.has_elapsed(Instant::now()) => {
                 return Ok(());
             }
@@ -367,7 +392,7 @@ impl DriveMonitor {
         };
         probe.was_blank = false;
         let result = self
-            .open_and_attach(set, index, handle, identity, probe.acked_position)
+            .open_and_attach(handle, identity, probe.acked_position)
             .await;
         match result {
             Ok(()) => {
@@ -380,9 +405,17 @@ impl DriveMonitor {
         result
     }
 
+    fn is_drained(&self, drive: &Identity) -> bool {
+        let state = self.cluster_state.view();
+        state
+            .layouts
+            .get(&drive.pool)
+            .is_some_and(|layout| layout.is_drained(layout.number_of(drive.set, drive.drive_index)))
+    }
+
     /// Returns the acceptable drives: the assigned one, and a freshly formatted replacement.
     fn expected_identities(&self, set: usize, index: usize, probe: &ProbeState) -> Vec<Identity> {
-        let Some(set) = self.topology.sets.get(set) else {
+        let Some(set) = self.topology.sets().get(set) else {
             return Vec::new();
         };
         let pos = identity_at(self.topology.deployment, set.id, index, UNKNOWN_DRIVE_ID);
@@ -395,32 +428,18 @@ impl DriveMonitor {
         known.into_iter().chain(probe.formatted.clone()).collect()
     }
 
-    /// Returns whether enough other drives of the set count toward quorum for a rebuild. If not,
+    /// Returns whether enough other drives of its rows count toward quorum for a rebuild. If not,
     /// the missing drive may hold the only copy of some data, so its position stays reserved.
-    fn can_rebuild(&self, set: usize, index: usize) -> bool {
-        let Some(set) = self.topology.sets.get(set) else {
-            return false;
-        };
-        let geometry = set.classes.standard;
-        let needed = geometry.read_quorum().max(geometry.data());
-        let in_quorum = |handle: &DriveHandle| {
-            !matches!(handle.status(), Status::Offline(_) | Status::Rebuilding)
-        };
-        let handles = set.drives.iter().enumerate();
-        let others = handles.filter(|(pos, handle)| *pos != index && in_quorum(handle));
-        others.count() >= needed
+    fn can_rebuild(&self, drive: &Identity) -> bool {
+        let pools = self.topology.pool_views(&self.cluster_state.view());
+        let pool = pools.iter().find(|pool| pool.number == drive.pool);
+        pool.is_some_and(|pool| pool.can_rebuild(pool.rows.number_of(drive.set, drive.drive_index)))
     }
 
-    /// Whether some pool has a read quorum in every set, without which a restart could fail.
+    /// Whether some pool has a read quorum in every row, without which a restart could fail.
     fn has_readable_pool(&self) -> bool {
-        let mut readable = self.topology.pools();
-        for (number, set) in self.topology.sets.iter().enumerate() {
-            // An out-of-range index excludes no drive from the count.
-            if !self.can_rebuild(number, set.drives.len()) {
-                readable.remove(&set.id.0);
-            }
-        }
-        !readable.is_empty()
+        let pools = self.topology.pool_views(&self.cluster_state.view());
+        pools.iter().any(PoolView::is_readable)
     }
 
     async fn format(
@@ -433,7 +452,11 @@ impl DriveMonitor {
         let drive = random().map_err(|error| error.to_string())?;
         let drive = DriveId::from_bytes(drive);
         let share_file = self.topology.initial_share_file(set, index);
-        let set = self.topology.sets.get(set).ok_or("there is no such set")?;
+        let set = self
+            .topology
+            .sets()
+            .get(set)
+            .ok_or("there is no such set")?;
         let identity = identity_at(self.topology.deployment, set.id, index, drive);
         let path = handle.path().to_owned();
         let geometry = set.classes.standard;
@@ -463,14 +486,13 @@ impl DriveMonitor {
     /// Opens a drive, admits it if necessary and attaches it.
     async fn open_and_attach(
         &self,
-        set: usize,
-        index: usize,
         handle: &DriveHandle,
         identity: Identity,
         acked: u64,
     ) -> Result<(), String> {
+        let (pool, number) = (identity.pool, self.topology.number_of(&identity));
         let options = Options {
-            expected_position: acked.max(self.store.known_log_position(set, index)),
+            expected_position: acked.max(self.store.known_log_position(pool, number)),
             initial_state: RebuildState::Rebuilding,
             ..self.topology.options.clone()
         };
@@ -480,14 +502,14 @@ impl DriveMonitor {
         if let Some(drive) = &pending.0 {
             self.verify_and_admit(drive).await?;
         }
-        let Some(drive) = pending.0.take() else {
+        let Some(drive) = pending.0.take_if(|_| !handle.is_removed()) else {
             return Ok(());
         };
         let path = handle.path();
         let id = drive.identity().drive;
         let role = drive.rebuild_state();
         handle.reattach(drive);
-        self.store.on_drive_reattached(set, index);
+        self.store.on_drive_reattached(pool, number);
         match role {
             RebuildState::InSync => {
                 tracing::warn!(path = %path.display(), drive = %id, "reattached drive");
@@ -531,18 +553,8 @@ impl DriveMonitor {
             degraded::restart(&self.control);
         }
         admitted.map_err(|error| error.to_string())?;
-        let membership = self
-            .cluster_state
-            .view()
-            .membership_epoch(identity.pool, identity.set);
-        propagate_admission(
-            &self.topology,
-            &self.cluster_state,
-            &self.store,
-            identity.pool,
-            identity.set,
-        )
-        .await;
+        let membership =
+            propagate_admission(&self.topology, &self.cluster_state, &self.store, &identity).await;
         let fenced = self.store.fence_admitted_drive(drive, membership).await;
         fenced.map_err(to_reason)
     }

@@ -7,6 +7,8 @@ use membership::{DriveBacking, NodeDriveStatus};
 use server_host::disks::{boot_id, disk_names};
 use types::NodeId;
 
+use crate::drives::pool_view::PoolView;
+
 /// The most disks that are reported for one drive, to keep gossip messages small.
 const DISKS_MAX: usize = 16;
 
@@ -31,13 +33,8 @@ pub struct SharedDisk {
     pub name: String,
     /// The drives, in order.
     pub drives: Vec<Position>,
-}
-
-impl SharedDisk {
-    /// Returns the drives, grouped by erasure set.
-    pub fn drives_by_set(&self) -> impl Iterator<Item = &[Position]> {
-        self.drives.chunk_by(|a, b| (a.0, a.1) == (b.0, b.1))
-    }
+    /// For each of their pools, the most shards that one object has on the disk.
+    pub shards: BTreeMap<u16, usize>,
 }
 
 pub(super) fn find_backing(drive: &LocalDrive, node: NodeId) -> DriveBacking {
@@ -73,16 +70,19 @@ pub fn space_shares(drives: &[NodeDriveStatus]) -> BTreeMap<Position, SpaceShare
 }
 
 /// Returns the disks that hold more than one drive.
-pub fn shared_disks(drives: &[NodeDriveStatus]) -> Vec<SharedDisk> {
-    group_by_disk(drives, |backing| backing.disks.iter().collect())
+pub fn shared_disks(pools: &[PoolView], drives: &[NodeDriveStatus]) -> Vec<SharedDisk> {
+    group_by_disk(pools, drives, |backing| backing.disks.iter().collect())
 }
 
 /// Returns the disks that hold the metadata of more than one drive.
-pub fn shared_metadata_disks(drives: &[NodeDriveStatus]) -> Vec<SharedDisk> {
-    group_by_disk(drives, |backing| backing.metadata_disks.iter().collect())
+pub fn shared_metadata_disks(pools: &[PoolView], drives: &[NodeDriveStatus]) -> Vec<SharedDisk> {
+    group_by_disk(pools, drives, |backing| {
+        backing.metadata_disks.iter().collect()
+    })
 }
 
 fn group_by_disk(
+    pools: &[PoolView],
     drives: &[NodeDriveStatus],
     disks_of: fn(&DriveBacking) -> BTreeSet<&String>,
 ) -> Vec<SharedDisk> {
@@ -104,7 +104,15 @@ fn group_by_disk(
         .filter(|(_, drives)| drives.len() > 1)
         .map(|((_, name), mut drives)| {
             drives.sort_unstable();
+            let shards = pools.iter().filter_map(|pool| {
+                let members = drives.iter().filter(|drive| drive.0 == pool.number);
+                let members = Vec::from_iter(
+                    members.map(|(_, set, index)| pool.rows.number_of(*set, *index)),
+                );
+                (!members.is_empty()).then(|| (pool.number, pool.rows.most_in_one_row(&members)))
+            });
             SharedDisk {
+                shards: shards.collect(),
                 name: name.clone(),
                 drives,
             }
@@ -114,21 +122,25 @@ fn group_by_disk(
 
 /// Returns the most drives that one erasure set loses when a disk fails, including the disk of a
 /// metadata directory.
-pub fn drives_per_disk(drives: &[NodeDriveStatus]) -> usize {
-    let disks = group_by_disk(drives, |backing| {
+pub fn drives_per_disk(pools: &[PoolView], drives: &[NodeDriveStatus]) -> usize {
+    let disks = group_by_disk(pools, drives, |backing| {
         backing
             .disks
             .iter()
             .chain(&backing.metadata_disks)
             .collect()
     });
-    let groups = disks.iter().flat_map(SharedDisk::drives_by_set);
-    groups.map(<[Position]>::len).max().unwrap_or(1)
+    let shards = disks.into_iter().flat_map(|disk| disk.shards.into_values());
+    shards.fold(1, usize::max)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    fn pools() -> [PoolView; 1] {
+        [PoolView::of_layout(0, &layout::Layout::new(4, 0..8))]
+    }
 
     #[test]
     fn partitions_share_a_disk_but_no_space_and_hosts_share_neither() {
@@ -152,10 +164,12 @@ mod tests {
         ];
         let totals = space_shares(&drives).into_values().map(|share| share.total);
         assert_eq!(Vec::from_iter(totals), [50, 100, 100, 50]);
-        let disks = shared_disks(&drives).into_iter().map(|disk| disk.drives);
+        let disks = shared_disks(&pools(), &drives)
+            .into_iter()
+            .map(|disk| disk.drives);
         assert_eq!(Vec::from_iter(disks), [[(0, 0, 0), (0, 0, 1), (0, 1, 0)]]);
-        assert_eq!(drives_per_disk(&drives), 2);
-        assert_eq!(drives_per_disk(&drives[2..]), 1);
+        assert_eq!(drives_per_disk(&pools(), &drives), 2);
+        assert_eq!(drives_per_disk(&pools(), &drives[2..]), 1);
     }
 
     #[test]
@@ -169,8 +183,8 @@ mod tests {
             }),
             ..NodeDriveStatus::default()
         });
-        assert_eq!(shared_disks(&drives), []);
-        assert_eq!(shared_metadata_disks(&drives)[0].drives.len(), 3);
-        assert_eq!(drives_per_disk(&drives), 3);
+        assert_eq!(shared_disks(&pools(), &drives), []);
+        assert_eq!(shared_metadata_disks(&pools(), &drives)[0].drives.len(), 3);
+        assert_eq!(drives_per_disk(&pools(), &drives), 3);
     }
 }

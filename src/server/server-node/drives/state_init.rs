@@ -13,11 +13,13 @@ use futures_util::future::BoxFuture;
 use server_config::Config;
 use types::StartId;
 
+use crate::cluster::registry::Registry;
 use crate::drives::degraded::{drives_needed, open_cluster_state, prepare_read_only};
 use crate::drives::discovery::{
     DiscoveryError, SetLayout, Topology, accept_stale_drive, has_fewer_pools, persist_pools, random,
 };
 use crate::drives::drive_handle::DriveHandle;
+use crate::drives::initial_layout::initial_layouts;
 use crate::drives::pool_capacity::initial_slot_owners;
 use crate::drives::status::drive_report;
 
@@ -37,14 +39,14 @@ pub enum StateInitError {
     /// A proposal that startup requires failed.
     #[error("failed to update the cluster state during startup: {0}")]
     Propose(#[from] ProposeError),
-    /// The number of erasure sets changed. Keys are hashed to sets, so some would not be found.
+    /// The arguments name more or fewer drives than a pool has.
     #[error(
-        "this deployment has {known} erasure sets, but the configured drives form {configured}"
+        "the pool has {known} drives, but {configured} are configured; list all original drives, and add new drives with `sarsen admin layout add`"
     )]
-    SetCountMismatch {
-        /// Sets of the deployment.
+    DriveCountMismatch {
+        /// Drives of the pool.
         known: usize,
-        /// Sets in the drive arguments.
+        /// Drives in the arguments.
         configured: usize,
     },
     /// A pool that may hold data is missing from the drive arguments.
@@ -58,12 +60,12 @@ pub enum StateInitError {
         "this node's pool was abandoned: remove it from the drive list of all nodes, and erase its drives before you add them again"
     )]
     Abandoned,
-    /// No original drive of a set remains. Starting would make its objects silently disappear.
+    /// No original drive of a row remains. Starting would make its objects silently disappear.
     #[error("pool {pool}, set {set}: none of the set's original drives is present")]
     SetLost {
         /// The pool, from 0.
         pool: u16,
-        /// The set, from 0.
+        /// The set of its first drive, from 0.
         set: u16,
     },
     /// The cluster secret does not decrypt the cluster state.
@@ -201,7 +203,12 @@ pub(crate) fn explain_open_error(
 
 /// Returns whether most local drives are rebuilding, so that the local replica cannot be trusted.
 pub(crate) fn most_drives_rebuilding(topology: &Topology) -> bool {
-    2 * rebuilding_drives(topology).len() > topology.local_handles().count()
+    let drives = topology.state_drives();
+    2 * drives
+        .iter()
+        .filter(|drive| drive.status() == Status::Rebuilding)
+        .count()
+        > drives.len()
 }
 
 /// Initializes a new deployment, or activates new pools and admits drives that need a rebuild.
@@ -227,6 +234,7 @@ pub(crate) async fn register_drives(
                     .map(|drive| drive_entry(&drive.identity()))
                     .collect(),
                 slot_owners: initial_slot_owners(topology, &reports),
+                layouts: initial_layouts(topology, &topology.pools(), &reports),
             })
             .await?;
         // These remain from an interrupted first start. No data exists, so they need no rebuild.
@@ -257,7 +265,7 @@ pub(crate) fn check_pools(
 ) -> Result<BTreeSet<u16>, StateInitError> {
     let known = state.assignments.keys().map(|(pool, set, _)| (*pool, *set));
     let known: BTreeSet<(u16, u16)> = known.collect();
-    let configured: BTreeSet<(u16, u16)> = topology.sets.iter().map(|set| set.id).collect();
+    let configured: BTreeSet<(u16, u16)> = topology.sets().iter().map(|set| set.id).collect();
     let is_known =
         |handle: &Arc<DriveHandle>| matching_assignment(state, &handle.identity()).is_some();
     let is_replaced = |set: &&SetLayout<Arc<DriveHandle>>| {
@@ -265,17 +273,15 @@ pub(crate) fn check_pools(
     };
     let mut added = BTreeSet::new();
     for pool in configured.iter().map(|(pool, _)| *pool) {
-        let sets = || topology.sets.iter().filter(|set| set.id.0 == pool);
+        let sets = || topology.sets().iter().filter(|set| set.id.0 == pool);
         let exists = known.iter().any(|(known, _)| *known == pool);
         // Only a single node can decide this, because remote drives are not identified yet.
         let is_new = || state.pools.is_decommissioned(pool) && sets().all(|set| is_replaced(&set));
         if !exists || topology.is_single_node() && is_new() {
             added.insert(pool);
-        } else if let Some(lost) = sets()
-            .find(is_replaced)
-            .filter(|_| topology.is_single_node())
+        } else if topology.is_single_node()
+            && let Some(set) = find_lost_row(state, topology, pool)
         {
-            let (pool, set) = lost.id;
             return Err(StateInitError::SetLost { pool, set });
         }
     }
@@ -286,20 +292,35 @@ pub(crate) fn check_pools(
     {
         return Err(StateInitError::PoolNotConfigured(pool));
     }
-    let active_sets = |sets: &BTreeSet<(u16, u16)>| -> BTreeSet<(u16, u16)> {
-        let is_active = |(pool, _): &&(u16, u16)| {
-            !added.contains(pool) && !state.pools.is_decommissioned(*pool)
-        };
-        sets.iter().filter(is_active).copied().collect()
-    };
-    if active_sets(&known) == active_sets(&configured) {
-        Ok(added)
-    } else {
-        Err(StateInitError::SetCountMismatch {
-            known: known.len(),
-            configured: configured.len(),
-        })
+    let registry = Registry::parse(&state.registry).unwrap_or_default();
+    for (pool, layout) in &state.layouts {
+        // The drives of an edited pool come from the registry, which may lag or lead the layout.
+        let is_edited = registry.is_edited(*pool) || topology.registry().is_edited(*pool);
+        let (known, configured) = (layout.drives.len(), topology.pool_drives(*pool).count());
+        if known != configured
+            && !is_edited
+            && !added.contains(pool)
+            && !state.pools.is_decommissioned(*pool)
+        {
+            return Err(StateInitError::DriveCountMismatch { known, configured });
+        }
     }
+    Ok(added)
+}
+
+/// Returns the first set of a row that has replacement drives, and none of its original ones.
+fn find_lost_row(state: &State, topology: &Topology, pool: u16) -> Option<u16> {
+    let pools = topology.pool_views(state);
+    let pool = pools.iter().find(|view| view.number == pool)?;
+    let lost = pool.rows.iter().find(|row| {
+        let handles = || {
+            row.drives()
+                .filter_map(|drive| topology.drive(pool.number, drive))
+        };
+        handles().any(|handle| handle.local().is_some())
+            && handles().all(|handle| matching_assignment(state, &handle.identity()).is_none())
+    });
+    lost?.sets.first().copied()
 }
 
 /// Activates new pools. Safe to repeat after an interrupted start, as they store nothing until
@@ -322,12 +343,19 @@ async fn activate_pools(
     let drives = drives.iter().map(|drive| drive_entry(&drive.identity()));
     let drives: Vec<PositionedDrive> = drives.collect();
     tracing::warn!(drives = drives.len(), may_hold_data = used, "adding pool");
-    let change = PoolChange::Expand { drives, used };
+    let reports = Vec::from_iter(topology.local_handles().map(|handle| drive_report(handle)));
+    let layouts = initial_layouts(topology, added, &reports);
+    let change = PoolChange::Expand {
+        drives,
+        used,
+        layouts,
+    };
     cluster_state.propose(Command::Pools(change)).await?;
     Ok(())
 }
 
-/// Assigns up-to-date drives to positions that a restore from backup left without a drive ID.
+/// Assigns up-to-date drives to positions that a restore from backup left without a drive ID, or
+/// that were added after the backup.
 async fn claim_positions(
     cluster_state: &ClusterState,
     topology: &Topology,
@@ -336,11 +364,18 @@ async fn claim_positions(
         let entry = drive_entry(&drive.identity());
         let view = cluster_state.view();
         let assigned = view.assignments.get(&(entry.pool, entry.set, entry.index));
-        let unknown = assigned.is_some_and(|assigned| assigned.drive.is_empty());
+        let unknown = assigned.map_or(view.may_lack_drives(entry.pool), |assigned| {
+            assigned.drive.is_empty()
+        });
         if unknown && drive.rebuild_state() == RebuildState::InSync {
-            cluster_state
+            match cluster_state
                 .propose(Command::ActivateDrive { drive: entry })
-                .await?;
+                .await
+            {
+                // The layout was confirmed meanwhile, and gives the drive no position.
+                Ok(_) | Err(ProposeError::Rejected(CommandError::PositionConflict)) => {}
+                Err(error) => return Err(error.into()),
+            }
         }
     }
     Ok(())

@@ -2,8 +2,6 @@
 
 use drive::{Drive, Stats, Status};
 use membership::NodeDriveStatus;
-use server_telemetry::health::SetHealth;
-use types::Geometry;
 
 use crate::drives::drive_handle::{DriveHandle, is_online};
 
@@ -17,30 +15,13 @@ pub(crate) fn counts_toward_quorum(drive: &NodeDriveStatus) -> bool {
     QUORUM_STATES.contains(&drive.state.as_str())
 }
 
-/// Returns the health of a set as the nodes that own its drives report it, whether or not this
-/// node can reach them. Ignores free space, and counts no drive as local.
-pub fn reported_health(
-    id: (u16, u16),
-    geometry: Geometry,
-    drives: &[NodeDriveStatus],
-) -> SetHealth {
-    let members = || drives.iter().filter(|drive| (drive.pool, drive.set) == id);
-    let count = |state: &str| members().filter(|drive| drive.state == state).count();
-    let healing = count("joining");
-    SetHealth {
-        id,
-        geometry,
-        online: members()
-            .filter(|drive| counts_toward_quorum(drive))
-            .count()
-            + healing,
-        local: 0,
-        healing,
-        local_healing: 0,
-        read_only: count("read-only"),
-        local_read_only: 0,
-        full: 0,
-        local_full: 0,
+/// Returns the status of a drive according to its node, ignoring free space.
+pub(crate) fn reported_status(drive: &NodeDriveStatus) -> Status {
+    match drive.state.as_str() {
+        "online" | "full" => Status::Online,
+        "joining" => Status::Rebuilding,
+        "read-only" => Status::ReadOnly,
+        _ => Status::Offline(drive.offline_reason.as_str().into()),
     }
 }
 
@@ -79,16 +60,19 @@ pub fn drive_report(handle: &DriveHandle) -> NodeDriveStatus {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::drives::pool_view::PoolView;
 
     #[test]
     fn reported_drive_states_decide_read_and_write_quorum() {
         let quorums = |pool: u16, states: &[&str]| {
-            let drive = |state: &&str| NodeDriveStatus {
+            let drive = |(index, state): (u8, &&str)| NodeDriveStatus {
+                index,
                 state: (*state).to_owned(),
                 ..NodeDriveStatus::default()
             };
-            let drives: Vec<NodeDriveStatus> = states.iter().map(drive).collect();
-            let set = reported_health((pool, 0), Geometry::new(2, 2).unwrap(), &drives);
+            let drives: Vec<NodeDriveStatus> = (0..).zip(states).map(drive).collect();
+            let pool = PoolView::of_layout(pool, &layout::Layout::new(4, 0..4));
+            let set = pool.reported_health(&drives)[0];
             (set.is_readable(), set.is_writable())
         };
         assert_eq!(quorums(0, &["online", "full", "joining"]), (true, true));

@@ -7,6 +7,7 @@ use cluster_state::ClusterState;
 use drive::Drive;
 use maintenance::slot_owners;
 use store::{SetConfig, Store, StoreServices};
+use types::Epoch;
 
 use crate::drives::discovery::{SetLayout, Topology};
 use crate::drives::drive_handle::DriveHandle;
@@ -14,7 +15,7 @@ use crate::drives::drive_handle::DriveHandle;
 /// The longest even network partition during which listings stay linearizable (decision 0053).
 const PRESUMED_LISTING_DELAY: Duration = Duration::from_secs(15);
 
-/// Opens the store with the current assignment of slots to pools. It holds no leases yet.
+/// Opens the store with the current pools and rows of the slots. It holds no leases yet.
 pub(crate) fn open_store(
     topology: &Topology,
     cluster_state: &ClusterState,
@@ -29,16 +30,15 @@ pub(crate) fn open_store(
         nodes: set.drives.iter().map(|handle| handle.node()).collect(),
         standard: set.classes.standard,
         reduced: set.classes.reduced,
-        membership: state.membership_epoch(set.id.0, set.id.1),
+        membership: Epoch::default(),
     };
-    let sets: Vec<SetConfig> = topology.sets.iter().map(config).collect();
-    let spans_nodes =
-        |set: &SetConfig| set.nodes.iter().any(|node| Some(node) != set.nodes.first());
-    let can_be_partitioned = sets.iter().any(spans_nodes);
+    let sets: Vec<SetConfig> = topology.sets().iter().map(config).collect();
+
     let store = Store::new(topology.deployment, sets, services);
-    if can_be_partitioned {
+    if !topology.is_single_node() {
         store.delay_presumed_listings(PRESUMED_LISTING_DELAY);
     }
     store.set_slot_pools(&slot_owners(&state.pools));
+    maintenance::apply_layouts(&state, &store);
     store
 }

@@ -341,7 +341,7 @@ fn cluster(page: &mut Page, snapshot: &MetricsSnapshot) {
             let geometry = drive.geometry;
             bytes(drive) / geometry.drives() as u64 * geometry.data() as u64
         };
-        drives().map(part).sum()
+        drives().filter(|drive| drive.holds_data).map(part).sum()
     };
     let total = sum(|drive| drive.total_bytes);
     let free = sum(|drive| drive.free_bytes);
@@ -489,6 +489,11 @@ fn heal(page: &mut Page, heal: HealSnapshot) {
         heal.reencoded,
     );
     page.counter(
+        "sarsen_parity_changes_total",
+        "Stored versions whose parity was changed in the background.",
+        heal.parity_changes,
+    );
+    page.counter(
         "sarsen_scrubs_total",
         "Completed scrubs of all online drives.",
         heal.scrubs,
@@ -530,7 +535,7 @@ fn heal(page: &mut Page, heal: HealSnapshot) {
 }
 
 fn rebuilding_drives(page: &mut Page, snapshot: &MetricsSnapshot) {
-    let count: usize = snapshot.health.sets.iter().map(|set| set.healing).sum();
+    let count = snapshot.health.healing_drives;
     page.gauge(
         "sarsen_drives_rebuilding",
         "Drives that are being rebuilt and do not count toward the read quorum.",
@@ -713,6 +718,13 @@ fn cluster_state_metrics(page: &mut Page, snapshot: &MetricsSnapshot) {
     page.gauge("sarsen_pools_unavailable", help, unavailable);
     let help = "Keys that this node has moved to another pool.";
     page.counter("sarsen_keys_moved_total", help, snapshot.keys_moved);
+    let layout = snapshot.layout;
+    let help = "Positions of slots that have yet to move to another drive.";
+    page.gauge("sarsen_layout_pending_moves", help, layout.pending_moves);
+    let help = "Drives that were given up while offline, and have not been removed.";
+    page.gauge("sarsen_layout_lost_drives", help, layout.lost_drives);
+    let help = "Shard bytes that this node has copied to other drives for moves.";
+    page.counter("sarsen_layout_moved_bytes_total", help, layout.moved_bytes);
     let name = "sarsen_cluster_state_staleness_seconds";
     let help = "How long this node may have been missing changes to users, policies and buckets.";
     page.gauge(name, help, snapshot.staleness_secs);
@@ -752,7 +764,8 @@ fn node_ca(page: &mut Page, version: cluster_state::CaVersion) {
     page.gauge("sarsen_node_ca_rotating", help, is_rotating);
 }
 
-/// Writes the health of each erasure set under MinIO's metric names.
+/// Writes the health of each erasure set under MinIO's metric names. Of several rows with the same
+/// ID, each metric has the worst value.
 fn erasure_sets(page: &mut Page, sets: &[SetHealth]) {
     type Value = fn(&SetHealth) -> usize;
     let families: [(&str, &str, Value); 9] = [
@@ -788,10 +801,17 @@ fn erasure_sets(page: &mut Page, sets: &[SetHealth]) {
     ];
     for (suffix, help, value) in families {
         let name = format!("minio_cluster_health_erasure_set_{suffix}");
-        let samples = sets.iter().map(|set| {
-            let pool = set.id.0.to_string();
-            let number = set.id.1.to_string();
-            sample(&[("pool", &pool), ("set", &number)], value(set) as f64)
+        let is_higher_worse = matches!(suffix, "healing_drives" | "write_quorum");
+        let samples = sets.chunk_by(|a, b| a.id == b.id).filter_map(|rows| {
+            let (pool, set) = rows.first()?.id;
+            let values = rows.iter().map(value);
+            let worst = if is_higher_worse {
+                values.max()
+            } else {
+                values.min()
+            };
+            let (pool, set) = (pool.to_string(), set.to_string());
+            Some(sample(&[("pool", &pool), ("set", &set)], worst? as f64))
         });
         page.family(&name, GAUGE, help, samples);
     }

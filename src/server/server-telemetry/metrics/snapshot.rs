@@ -8,6 +8,17 @@ use crate::delivery::OutboxStats;
 use crate::health::HealthView;
 use crate::metrics::{EventSnapshot, PeerSnapshot, StateUsage, Usage, v3};
 
+/// The moves between drives, summed over the pools in use.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct LayoutSnapshot {
+    /// The positions that have yet to move.
+    pub pending_moves: u64,
+    /// The drives that were given up while offline, and have not been removed.
+    pub lost_drives: u64,
+    /// The shard bytes that this node has copied to other drives.
+    pub moved_bytes: u64,
+}
+
 /// A metrics endpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Section<'a> {
@@ -81,6 +92,8 @@ pub struct MetricsSnapshot {
     pub guardrails: iam::Guardrails,
     /// Number of slots that are relocating between pools or waiting to.
     pub slots_moving: usize,
+    /// The moves between the drives of each pool.
+    pub layout: LayoutSnapshot,
     /// Whether this node is the Raft leader.
     pub is_leader: bool,
     /// For how many seconds this node may have been missing cluster state changes.
@@ -136,6 +149,8 @@ pub struct DriveSnapshot {
     pub path: String,
     /// Its pool, its erasure set, and its index in the set.
     pub position: (u16, u16, u8),
+    /// Whether the layout assigns any slot to it.
+    pub holds_data: bool,
     /// Whether it is being rebuilt.
     pub healing: bool,
     /// Whether it has no space for new objects.
@@ -195,6 +210,8 @@ pub struct HealSnapshot {
     pub bad_shards: u64,
     /// Versions that were re-encoded because their write lost a required drive.
     pub reencoded: u64,
+    /// Stored versions whose parity was changed in the background.
+    pub parity_changes: u64,
     /// Completed scrubs.
     pub scrubs: u64,
     /// Whether the last heal scans found everything healthy, and no damage has been reported since.

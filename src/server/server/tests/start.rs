@@ -223,7 +223,7 @@ fn rejects_change_of_set_size_or_set_count() {
     for (argument, drives) in [("d{1...3}", 3), ("d{1...8}", 8)] {
         let line = startup_error(home.path(), &[], &[argument]);
         let message = "sarsen: d1: the erasure set was formatted with 4 drives, but ";
-        let remedy = "list all original drives, and add new drives as a separate pool";
+        let remedy = "list all original drives, and add new drives with `sarsen admin layout add`";
         assert_eq!(line, format!("{message}{drives} are configured; {remedy}"));
     }
     // Keep the secret off the drives, so that startup does not fail for lack of shares.
@@ -236,7 +236,8 @@ fn rejects_change_of_set_size_or_set_count() {
     let line = startup_error(home.path(), &two_drive_sets, &["d{1...2}"]);
     assert_eq!(
         line,
-        "sarsen: this deployment has 2 erasure sets, but the configured drives form 1"
+        "sarsen: the pool has 4 drives, but 2 are configured; list all original drives, and add \
+         new drives with `sarsen admin layout add`"
     );
 }
 
@@ -482,7 +483,7 @@ fn backup_requires_root_credential() {
         let message = back_up(&running, "minioadmin");
         assert!(message.starts_with("state.backup: "), "{message}");
         let backup = std::fs::read(file).unwrap();
-        assert!(backup.starts_with(b"sarsen state backup 1 "));
+        assert!(backup.starts_with(b"sarsen state backup 2 "));
         let message = back_up(&running, "minioadmin");
         assert!(
             message.starts_with("sarsen: state.backup: File exists"),

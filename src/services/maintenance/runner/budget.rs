@@ -30,7 +30,7 @@ impl Budget {
     fn requested_percent(&self, kind: JobKind) -> u32 {
         let default = match kind {
             JobKind::Heal | JobKind::ManualHeal if !self.has_clients => 100,
-            JobKind::Lifecycle | JobKind::UploadExpiry if self.has_clients => 20,
+            JobKind::Lifecycle | JobKind::UploadExpiry | JobKind::Parity if self.has_clients => 20,
             // A user is waiting, and admission control already limits the requests.
             JobKind::Bulk => 100,
             JobKind::Scrub => self.scrub_percent,

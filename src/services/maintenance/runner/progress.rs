@@ -27,8 +27,10 @@ pub enum Extent {
     Items(u64),
     /// The record keys of the slots that this node leases.
     LeasedKeys,
-    /// All record keys in the erasure set with this ID.
+    /// All record keys in the partition with this ID.
     SetKeys(usize),
+    /// The record keys of this node's rebuilding positions in this pool.
+    RebuildKeys(u16),
     /// All record keys in these pools.
     PoolKeys(BTreeSet<u16>),
     /// The current objects in one bucket, or in all.

@@ -47,6 +47,7 @@ fn scan_cost(drive: &LocalDrive, prefix: &str, expected: &[u64]) -> u64 {
         delimiter: None,
         selector: VersionSelector::Latest,
         max_records: 100,
+        membership: types::Epoch::default(),
     };
     blocks_visited(drive, || {
         let page = runtime().block_on(async { drive.scan(scan.clone()).await });

@@ -1,9 +1,8 @@
 //! Index keys and values of the metadata KV, shard file generations, usage counters and queue
 //! entries.
 
-use types::DataId;
+use types::{DataId, Slot};
 
-use super::bytes::FieldReader;
 use super::index_value::META_TAG;
 use crate::queue_entry::QueueEntryId;
 use crate::usage::UsageCounters;
@@ -15,9 +14,11 @@ const META_PREFIX: [u8; 9] = [0, 0, 0, 0, 0, 0, 0, 0, 9];
 /// Bucket ID 0, followed by the key space of shard file generations.
 const FILE_PREFIX: [u8; 9] = [0, 0, 0, 0, 0, 0, 0, 0, 8];
 const FILE_TAG: u8 = 0x11;
-/// Bucket ID 0, followed by the key space of usage counters.
-pub(super) const USAGE_PREFIX: [u8; 9] = [0, 0, 0, 0, 0, 0, 0, 0, 10];
-const USAGE_TAG: u8 = 0x12;
+/// Bucket ID 0, followed by the key space of the usage counters of whole buckets.
+const USAGE_PREFIX: [u8; 9] = [0, 0, 0, 0, 0, 0, 0, 0, 10];
+/// Bucket ID 0, followed by the key space of the usage counters of single slots.
+const SLOT_USAGE_PREFIX: [u8; 9] = [0, 0, 0, 0, 0, 0, 0, 0, 12];
+const USAGE_TAG: u8 = 0x15;
 /// First byte of the stamp that validates the usage counters.
 pub(super) const STAMP_TAG: u8 = 0x13;
 /// Bucket ID 0, followed by the key space of queue entries.
@@ -62,31 +63,40 @@ pub(super) fn parse_file(value: &[u8]) -> Option<u32> {
     bytes.try_into().ok().map(u32::from_le_bytes)
 }
 
-/// Returns the index key of a bucket's usage counters.
-pub(super) fn usage_key(bucket: u64) -> Vec<u8> {
-    [&USAGE_PREFIX[..], &bucket.to_be_bytes()].concat()
+/// Identifies usage counters: a bucket ID, and a slot or `None` for the sum over all slots.
+pub(super) type UsageId = (u64, Option<Slot>);
+
+/// Returns the index key of usage counters.
+pub(super) fn usage_key((bucket, slot): UsageId) -> Vec<u8> {
+    let bucket = &bucket.to_be_bytes()[..];
+    match slot {
+        Some(slot) => [&SLOT_USAGE_PREFIX, bucket, &slot.number().to_be_bytes()].concat(),
+        None => [&USAGE_PREFIX, bucket].concat(),
+    }
 }
 
 /// The inverse of [`usage_key`].
-pub(super) fn usage_bucket(key: &[u8]) -> Option<u64> {
-    let bytes = key.strip_prefix(&USAGE_PREFIX)?;
-    bytes.try_into().ok().map(u64::from_be_bytes)
+pub(super) fn parse_usage_key(key: &[u8]) -> Option<UsageId> {
+    let (prefix, id) = key.split_first_chunk()?;
+    let (bucket, slot) = id.split_first_chunk()?;
+    let slot = match (*prefix, slot) {
+        (USAGE_PREFIX, []) => None,
+        (SLOT_USAGE_PREFIX, &[high, low]) => Some(Slot::new(u16::from_be_bytes([high, low]))),
+        _ => return None,
+    };
+    Some((u64::from_be_bytes(*bucket), slot))
 }
 
 /// Encodes usage counters for the index.
-pub(super) fn usage_value(mut counters: UsageCounters) -> Vec<u8> {
-    let fields = counters.fields_mut().flat_map(|field| field.to_le_bytes());
-    std::iter::once(USAGE_TAG).chain(fields).collect()
+pub(super) fn usage_value(counters: UsageCounters) -> Vec<u8> {
+    let mut value = vec![USAGE_TAG];
+    counters.encode(&mut value);
+    value
 }
 
-/// The inverse of [`usage_value`]. Counters that the value lacks are zero.
+/// The inverse of [`usage_value`]. It ignores trailing bytes.
 pub(super) fn parse_usage(value: &[u8]) -> UsageCounters {
-    let mut fields = FieldReader(value.strip_prefix(&[USAGE_TAG]).unwrap_or_default());
-    let mut counters = UsageCounters::default();
-    for field in counters.fields_mut() {
-        *field = fields.u64().unwrap_or(0);
-    }
-    counters
+    UsageCounters::decode(&mut value.strip_prefix(&[USAGE_TAG]).unwrap_or_default())
 }
 
 /// Returns the index key of a queue entry.

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
-use types::{DataId, Epoch};
+use types::{DataId, Epoch, SlotMask};
 
 use super::checkpoint::Checkpointer;
 use super::committer::Committer;
@@ -229,17 +229,30 @@ impl LocalDrive {
         self.shared.usage.request_full_count();
     }
 
-    /// Returns the usage of the buckets with IDs in `buckets`, according to this drive's records.
+    /// Returns the usage of the buckets with IDs in `buckets` for each of `masks`, according to
+    /// this drive's records. It is fastest if the masks are those of the previous call.
     ///
     /// Returns `None` until [`Self::advance_usage_full_count`] has counted a drive that lost part
     /// of its index, or whose counters have another version.
-    pub fn usage(&self, buckets: Range<u64>) -> DriveFuture<Option<DriveUsage>> {
-        self.submit_read(|shared| usage::read(shared, buckets))
+    pub fn usage(
+        &self,
+        buckets: Range<u64>,
+        masks: Vec<SlotMask>,
+    ) -> DriveFuture<Option<Vec<DriveUsage>>> {
+        self.submit_read(move |shared| usage::read_buckets(shared, buckets, &masks))
     }
 
-    /// Returns a number that increases whenever [`Self::usage`] may have changed. Performs no I/O.
-    pub fn usage_version(&self) -> u64 {
-        self.shared.position.load(Ordering::Acquire) + self.shared.usage.flushes()
+    /// Estimates the bytes that records and shards take on this drive, by slot. The last few
+    /// seconds of writes may be missing. Returns `None` when [`Self::usage`] does.
+    pub fn stored_bytes_by_slot(&self) -> DriveFuture<Option<Vec<u64>>> {
+        self.submit_read(usage::read_stored_bytes)
+    }
+
+    /// Returns a number that increases whenever [`Self::usage`] may have changed, or `None` while
+    /// the usage is unknown. Performs no I/O.
+    pub fn usage_version(&self) -> Option<u64> {
+        let version = self.shared.position.load(Ordering::Acquire) + self.shared.usage.flushes();
+        self.shared.usage.is_known().then_some(version)
     }
 
     /// Counts a small part of the index if the usage counters need a full count, and returns
@@ -860,7 +873,7 @@ impl Drive for LocalDrive {
         })
     }
 
-    fn log_positions(&self) -> (u64, Vec<(u8, u64)>) {
+    fn log_positions(&self) -> (u64, Vec<(u16, u64)>) {
         let position = self.shared.position.load(Ordering::Acquire);
         (position, known_positions(&self.shared.peers.lock()))
     }

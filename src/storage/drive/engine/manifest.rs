@@ -155,8 +155,8 @@ impl Manifest {
             prev_crc: fields.u64()?,
         };
         let mut watermarks = Watermarks::default();
-        for drive_index in 0..MAX_PEERS {
-            watermarks.record_peer(u8::try_from(drive_index).ok()?, fields.u64()?);
+        for index in 0..MAX_PEERS {
+            watermarks.record_peer_entry(index, fields.u64()?);
         }
         let slot = |fields: &mut FieldReader<'_>| fields.u16().map(Slot::new);
         let fences = decode_list(&mut fields, |fields| {

@@ -48,6 +48,7 @@ fn incomplete_sequences(drive: &LocalDrive) -> Vec<u64> {
         delimiter: None,
         selector: VersionSelector::All,
         max_records: 100,
+        membership: types::Epoch::default(),
     };
     let page = runtime().block_on(async { drive.scan(scan).await });
     let records = (1..).zip(page.unwrap().records);

@@ -491,8 +491,8 @@ impl RecoveryState {
     /// Applies a replayed batch. Returns `None` if an entry is malformed.
     fn apply(&mut self, batch: &Batch<'_>, segment: &Segment, offset: u32) -> Option<()> {
         self.replay_bytes += u64::from(batch.header.len);
-        for (drive_index, position) in (0..).zip(&batch.header.peers) {
-            self.watermarks.record_peer(drive_index, *position);
+        for (index, entry) in (0..).zip(&batch.header.peers) {
+            self.watermarks.record_peer_entry(index, *entry);
         }
         let mut rest = batch.body;
         while !rest.is_empty() {

@@ -107,6 +107,7 @@ fn scan_above(drive: &LocalDrive, sequence: u64) -> (Vec<ScanRecord>, usize) {
             delimiter: None,
             selector: VersionSelector::All,
             max_records: usize::MAX,
+            membership: types::Epoch::default(),
         };
         let page = runtime.block_on(async { drive.scan_above(scan, Arc::clone(&marks)).await });
         let page = page.unwrap();

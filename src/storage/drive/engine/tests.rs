@@ -158,6 +158,7 @@ pub(super) async fn read_selected(
             record_key,
             selector,
             frames: InlineFrames::All,
+            membership: Epoch::default(),
         })
         .await
 }
@@ -295,8 +296,8 @@ fn close_flushes_index_and_watermarks() {
     assert!(matches!(result, Err(Error::Offline(_))));
     drop(drive);
     let drive = open_drive(dir.path());
-    // The usage counters and their stamp are two entries.
-    assert_eq!((drive.stats().entries, drive.stats().runs), (102, 1));
+    // The usage counters and their stamp are four entries.
+    assert_eq!((drive.stats().entries, drive.stats().runs), (104, 1));
     runtime().block_on(async {
         assert_eq!(drive.log_positions().0, 101);
         let records = try_records(&drive, "key 7").await.unwrap();
@@ -484,6 +485,7 @@ fn scan_pages_through_many_deletions() {
                 delimiter: None,
                 selector: VersionSelector::All,
                 max_records: 100,
+                membership: Epoch::default(),
             });
             let page = page.await.unwrap();
             found.extend(page.records.iter().map(|record| record.header.seq.sequence));
@@ -562,7 +564,13 @@ fn queue_scan_pages_through_removals_in_runs_and_the_log() {
             pages += 1;
         }
         let target = None;
-        let found = drive.read_queue(QueueRead { changes, target }).await;
+        let found = drive
+            .read_queue(QueueRead {
+                changes,
+                target,
+                membership: Epoch::default(),
+            })
+            .await;
         assert_eq!((found.unwrap(), pages), (vec![entry(4), entry(14)], 6));
     });
 }

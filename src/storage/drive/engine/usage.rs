@@ -1,4 +1,4 @@
-//! Per-bucket usage counters (decision 0062).
+//! Usage counters by bucket and slot (decision 0062).
 //!
 //! The counters are index entries that describe the records in the runs. Each flush counts what its
 //! memtable changes, and writes the new counters to the same run as the records, so a crash cannot
@@ -8,39 +8,38 @@
 //! match, the next startup counts the runs again.
 
 mod count;
+mod read;
 #[cfg(test)]
 mod tests;
 
-use std::ops::Range;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
-use types::BucketId;
 
 use self::count::{ChangeCounter, Deltas, FullCount};
+use self::read::MaskCache;
+pub(super) use self::read::{read_buckets, read_stored_bytes};
 use super::entry::RebuildState;
-use super::keys::{self, USAGE_PREFIX};
+use super::keys::{self, UsageId};
 use super::log::LogPosition;
 use super::queue::{Force, Job};
 use super::shared::EngineState;
 use super::tree::{SharedMemtable, Tree};
 use crate::api::Error;
-use crate::index::ReadMode;
-use crate::usage::DriveUsage;
+use crate::index::{MergeIter, ReadMode};
 
-/// The stamp has the key of the counters of the reserved bucket ID 0.
-const STAMP_BUCKET: u64 = 0;
+/// The reserved bucket ID whose counters hold, in `bytes`, what the drive stores for each slot.
+const ALL_BUCKETS: u64 = 0;
+/// The stamp takes the place of the sum of those counters.
+const STAMP_ID: UsageId = (ALL_BUCKETS, None);
 /// The last byte of the stamp. Increase it when the counters change their meaning, so that a drive
 /// is counted again after an update or a rollback.
-const COUNTERS_VERSION: u8 = 2;
-/// How many records a read may visit to include the changes that are not flushed yet. Beyond that,
-/// it returns the counters of the last flush, which is at most a few seconds old.
-const MAX_UNFLUSHED_COST: usize = 16 << 10;
-/// A correction of more buckets waits while the drive is short of space. Each bucket adds about 200
-/// bytes to the flush, which has to fit in the space reserve.
-const MAX_CORRECTED_BUCKETS_IF_FULL: usize = 256;
+const COUNTERS_VERSION: u8 = 3;
+/// A correction of more entries waits while the drive is short of space. Each adds about 30 bytes
+/// to the flush, which has to fit in the space reserve.
+const MAX_CORRECTED_ENTRIES_IF_FULL: usize = 4 << 10;
 /// How long to wait after a full count failed.
 const FULL_COUNT_RETRY_DELAY: Duration = Duration::from_secs(600);
 
@@ -62,6 +61,7 @@ pub(super) struct UsageTracker {
     state: Mutex<TrackerState>,
     /// The running full count, and the `invalidations` at its start. Locked before `state`.
     full_count: Mutex<Option<(FullCount, u64)>>,
+    mask_cache: Mutex<MaskCache>,
 }
 
 #[derive(Default)]
@@ -69,7 +69,7 @@ struct TrackerState {
     accuracy: Accuracy,
     /// Incremented when the counters miss a change, which a full count in progress misses too.
     invalidations: u64,
-    /// The result of a full count, which the next flush applies.
+    /// The differences that a full count has found, which the next flush applies.
     correction: Option<Correction>,
     /// When the last flushed memtable was frozen, or the drive was opened with nothing to replay.
     flushed_until: Option<Instant>,
@@ -83,6 +83,8 @@ struct TrackerState {
 #[derive(Clone)]
 struct Correction {
     deltas: Arc<Deltas>,
+    /// Whether it completes the full count.
+    is_last: bool,
     /// The `invalidations` at the start of the full count.
     invalidations: u64,
 }
@@ -106,7 +108,11 @@ impl TrackerState {
     /// Returns the accuracy that the counters have once `flush` is installed.
     fn accuracy_after(&self, flush: &FlushedUsage) -> Accuracy {
         let accuracy = match &flush.correction {
-            Some(correction) if correction.invalidations == self.invalidations => Accuracy::Exact,
+            Some(correction)
+                if correction.is_last && correction.invalidations == self.invalidations =>
+            {
+                Accuracy::Exact
+            }
             _ => self.accuracy,
         };
         if flush.missed_changes {
@@ -121,6 +127,11 @@ impl UsageTracker {
     /// Returns the number of flushes since the drive was opened.
     pub(super) fn flushes(&self) -> u64 {
         self.state.lock().flushes
+    }
+
+    /// Returns whether the counters are accurate enough to be reported.
+    pub(super) fn is_known(&self) -> bool {
+        self.state.lock().accuracy > Accuracy::Unknown
     }
 
     /// Withholds the counters until a full count, because the runs have lost entries.
@@ -160,7 +171,7 @@ pub(super) fn load(shared: &EngineState, replay: LogPosition) {
         // Runs or blocks may have been discarded since the stamp was written.
         Accuracy::Unknown
     } else {
-        let key = keys::usage_key(STAMP_BUCKET);
+        let key = keys::usage_key(STAMP_ID);
         let stamp = tree.get(&shared.run_keys, &key, ReadMode::Point);
         let matches = |accuracy: &Accuracy| stamp == Ok(Some(encode_stamp(replay, *accuracy)));
         let mut valid = [Accuracy::Exact, Accuracy::Approximate].into_iter();
@@ -187,31 +198,43 @@ pub(super) fn prepare_flush(
     if shared.usage.state.lock().is_disabled {
         return FlushedUsage::default();
     }
-    let correction = shared.usage.state.lock().correction.clone();
-    let correction = correction.filter(|correction| {
-        correction.deltas.len() <= MAX_CORRECTED_BUCKETS_IF_FULL || has_space(shared)
+    let mut correction = shared.usage.state.lock().correction.clone();
+    let deferred = correction.take_if(|correction| {
+        correction.deltas.len() > MAX_CORRECTED_ENTRIES_IF_FULL && !has_space(shared)
     });
+    if deferred.is_some()
+        && let Some(mut running) = shared.usage.full_count.try_lock()
+    {
+        // Its snapshot would keep the space of compacted runs allocated.
+        *running = None;
+    }
     let flushed = runs_of(tree);
     let entries = SharedMemtable::default();
     let mut changes = ChangeCounter::new(shared, &flushed, usize::MAX);
     changes.count([Arc::clone(table)], 0..u64::MAX);
     let mut deltas = changes.deltas;
     let mut missed_changes = changes.missed_changes;
-    for (bucket, delta) in correction
+    for (id, delta) in correction
         .iter()
         .flat_map(|correction| correction.deltas.iter())
     {
-        count::add(&mut deltas, *bucket, *delta);
+        count::add(&mut deltas, *id, *delta);
+        deltas.entry((id.0, None)).or_default();
     }
-    for (bucket, mut counters) in deltas {
-        let key = keys::usage_key(bucket);
+    // A bucket's sum is rewritten whenever one of its slots is. See `MaskCache`.
+    deltas.retain(|id, delta| *id != STAMP_ID && (id.1.is_none() || !delta.is_zero()));
+    for (id, mut counters) in deltas {
+        let key = keys::usage_key(id);
         let Ok(stored) = flushed.get(&shared.run_keys, &key, ReadMode::Point) else {
             missed_changes = true;
             continue;
         };
         let stored = stored.as_deref().map(keys::parse_usage);
         counters.combine(stored.unwrap_or_default(), u64::wrapping_add);
-        let value = (!counters.is_zero()).then(|| keys::usage_value(counters));
+        let mut value = (!counters.is_zero()).then(|| keys::usage_value(counters));
+        if let (Some(value), (_, None)) = (&mut value, id) {
+            value.extend(end.next_batch.to_le_bytes());
+        }
         entries.write().insert(&key, value.as_deref());
     }
     let flush = FlushedUsage {
@@ -222,7 +245,7 @@ pub(super) fn prepare_flush(
     let stamp = encode_stamp(end, shared.usage.state.lock().accuracy_after(&flush));
     // A drive without runs needs no stamp.
     if table.read().len() > 0 || !tree.runs.is_empty() {
-        let key = keys::usage_key(STAMP_BUCKET);
+        let key = keys::usage_key(STAMP_ID);
         flush.entries.write().insert(&key, Some(&stamp));
     }
     flush
@@ -238,49 +261,27 @@ fn can_flush(shared: &EngineState) -> bool {
     !shared.health.is_read_only() && !shared.tasks.with_state(|tasks| tasks.flush_failed)
 }
 
-/// Returns the usage of the buckets with IDs in `buckets`, or `None` while it is unknown.
-pub(super) fn read(shared: &EngineState, buckets: Range<u64>) -> Result<Option<DriveUsage>, Error> {
-    // Read the state first: a flush updates it after the tree.
-    let flushed_until = match &*shared.usage.state.lock() {
-        state if state.accuracy == Accuracy::Unknown => return Ok(None),
-        state => state.flushed_until,
-    };
-    let tree = shared.tree();
-    let flushed = runs_of(&tree);
-    // Without flushes, the lag would grow forever and hold back the usage of the whole cluster.
-    let budget = if can_flush(shared) {
-        MAX_UNFLUSHED_COST
-    } else {
-        usize::MAX
-    };
-    let mut changes = ChangeCounter::new(shared, &flushed, budget);
-    let tables = std::iter::once(&tree.active).chain(&tree.frozen);
-    changes.count(tables.cloned(), buckets.clone());
-    let mut usage = DriveUsage::default();
-    let mut counters = changes.deltas;
-    if changes.missed_changes {
-        counters.clear();
-        usage.lag = flushed_until.map_or(Duration::MAX, |until| until.elapsed());
-        // A replayed memtable is otherwise not flushed before the next write.
-        shared.tasks.mark_memtable_dirty();
-    }
-    let mut iter = flushed.iter_from(&keys::usage_key(buckets.start.max(STAMP_BUCKET + 1)))?;
-    while let Some((key, value)) = iter.next_with_prefix(&USAGE_PREFIX)?
-        && let Some(bucket) = keys::usage_bucket(key).filter(|bucket| *bucket < buckets.end)
+/// Visits the encoded counters from `first` up to the bucket `end`, which is excluded: those of
+/// single slots if `first` has a slot, and otherwise the sums. Returns the next bucket that may have
+/// such counters, or `u64::MAX`.
+fn visit_counters(
+    flushed: &Tree,
+    first: UsageId,
+    end: u64,
+    mut visit: impl FnMut(UsageId, &[u8]),
+) -> Result<u64, Error> {
+    let mut iter = MergeIter::new([], &flushed.runs, &keys::usage_key(first), ReadMode::Point)?;
+    while let Some((key, value)) = iter.next_entry()?
+        && let Some(id @ (bucket, slot)) = keys::parse_usage_key(key)
+        && slot.is_some() == first.1.is_some()
     {
-        count::add(&mut counters, bucket, keys::parse_usage(value));
-    }
-    for (bucket, mut counters) in counters {
-        // An approximate counter can be negative.
-        let negative = counters
-            .fields_mut()
-            .filter(|field| field.cast_signed() < 0);
-        negative.for_each(|field| *field = 0);
-        if !counters.is_zero() {
-            usage.buckets.insert(BucketId::from_u64(bucket), counters);
+        match value {
+            _ if bucket >= end => return Ok(bucket),
+            Some(value) if id != STAMP_ID => visit(id, value),
+            _ => {}
         }
     }
-    Ok(Some(usage))
+    Ok(u64::MAX)
 }
 
 /// Returns whether [`advance_full_count`] has work to do.
@@ -300,7 +301,7 @@ pub(super) fn advance_full_count(shared: &EngineState) -> Result<bool, Error> {
         return Ok(false);
     }
     if shared.usage.state.lock().correction.is_some() {
-        // The correction was deferred, and an idle drive does not flush by itself.
+        // The correction may have been deferred, and an idle drive does not flush by itself.
         request_flush(shared);
         return Ok(false);
     }
@@ -312,40 +313,47 @@ pub(super) fn advance_full_count(shared: &EngineState) -> Result<bool, Error> {
     let (mut full_count, invalidations) = match running.take() {
         Some(running) => running,
         None => {
-            let full_count = FullCount::new(&runs_of(&shared.tree()));
+            let full_count = FullCount::new(runs_of(&shared.tree()));
             (full_count.inspect_err(postpone)?, invalidations)
         }
     };
-    match full_count.step().inspect_err(postpone)? {
-        Some(deltas) => submit_correction(shared, deltas, invalidations),
-        None => *running = Some((full_count, invalidations)),
-    }
+    let continues = match full_count.step().inspect_err(postpone)? {
+        Some((deltas, is_last)) => {
+            let correction = Correction {
+                deltas: Arc::new(deltas),
+                is_last,
+                invalidations,
+            };
+            submit_correction(shared, correction) && !is_last
+        }
+        None => true,
+    };
+    *running = continues.then_some((full_count, invalidations));
     Ok(running.is_some())
 }
 
-/// Makes the next flush add `deltas` to the counters. The flushes during the full count have added
-/// their own changes, so the difference that it found still applies.
-fn submit_correction(shared: &EngineState, deltas: Deltas, invalidations: u64) {
+/// Makes the next flush apply `correction`. The flushes during the full count have added their own
+/// changes, so the difference that it found still applies. Returns `false` if the count is void.
+fn submit_correction(shared: &EngineState, correction: Correction) -> bool {
     let mut state = shared.usage.state.lock();
-    if state.invalidations != invalidations {
-        return;
+    if state.invalidations != correction.invalidations {
+        return false;
     }
     let path = shared.root.path().display();
-    let buckets = deltas.len();
+    let entries = correction.deltas.len();
     match state.accuracy {
+        Accuracy::Unknown if !correction.is_last => {}
         Accuracy::Unknown => tracing::info!(%path, "counted the bucket usage of a drive"),
-        _ if buckets > 0 => tracing::warn!(%path, buckets, "corrected the bucket usage of a drive"),
+        _ if entries > 0 => tracing::warn!(%path, entries, "corrected the bucket usage of a drive"),
         _ => {
             state.accuracy = Accuracy::Exact;
-            return;
+            return true;
         }
     }
-    state.correction = Some(Correction {
-        deltas: Arc::new(deltas),
-        invalidations,
-    });
+    state.correction = Some(correction);
     drop(state);
     request_flush(shared);
+    true
 }
 
 fn request_flush(shared: &EngineState) {

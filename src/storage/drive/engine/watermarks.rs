@@ -8,6 +8,10 @@ use super::batch::MAX_PEERS;
 use crate::api::{CommitWatermark, WatermarkUpdate};
 use crate::heal_watermarks::HealWatermarks;
 
+/// The bits of a peer entry that hold its log position.
+const POSITION_BITS: u32 = 48;
+const POSITION_MASK: u64 = (1 << POSITION_BITS) - 1;
+
 /// The commit watermarks and floors of all slots, and the peers' log positions.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Watermarks {
@@ -69,14 +73,28 @@ impl Watermarks {
         true
     }
 
-    /// Records a peer's log position if it is higher than the stored one.
-    pub(super) fn record_peer(&mut self, drive_index: u8, position: u64) {
-        if let Some(current) = self.peers.get_mut(usize::from(drive_index)) {
-            *current = position.max(*current);
+    /// Records a peer's log position, unless a higher one is stored. It displaces any other peer whose
+    /// number is equal modulo [`MAX_PEERS`].
+    pub(super) fn record_peer(&mut self, drive: u16, position: u64) {
+        let block = u64::from(drive) / MAX_PEERS as u64;
+        self.record_peer_entry(
+            usize::from(drive) % MAX_PEERS,
+            block << POSITION_BITS | position.min(POSITION_MASK),
+        );
+    }
+
+    /// Like [`Self::record_peer`], for an entry of [`Self::peers`].
+    pub(super) fn record_peer_entry(&mut self, index: usize, entry: u64) {
+        if let Some(current) = self.peers.get_mut(index)
+            && entry & POSITION_MASK > 0
+            && (entry > *current || entry >> POSITION_BITS != *current >> POSITION_BITS)
+        {
+            *current = entry;
         }
     }
 
-    /// Returns the highest log position of each peer, by drive index.
+    /// Returns the stored form of the peers: `drive number / 16 (16 bits) ‖ log position (48 bits)`,
+    /// at the index `drive number % 16`.
     pub(super) fn peers(&self) -> &[u64; MAX_PEERS] {
         &self.peers
     }
@@ -125,15 +143,28 @@ impl Watermarks {
     }
 }
 
-/// Returns `(drive index, log position)` for each peer whose position is known.
-pub(super) fn known_positions(peers: &[u64; MAX_PEERS]) -> Vec<(u8, u64)> {
-    let peers = (0u8..).zip(*peers);
+/// Returns `(drive number, log position)` for each peer whose position is known.
+pub(super) fn known_positions(peers: &[u64; MAX_PEERS]) -> Vec<(u16, u64)> {
+    let decode = |(index, entry): (u64, u64)| {
+        let drive = u16::try_from((entry >> POSITION_BITS) * MAX_PEERS as u64 + index).ok()?;
+        Some((drive, entry & POSITION_MASK))
+    };
+    let peers = (0..).zip(*peers).filter_map(decode);
     peers.filter(|(_, position)| *position > 0).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn peer_displaces_only_one_with_the_same_entry() {
+        let mut marks = Watermarks::default();
+        for (drive, position) in [(1, 9), (2, 5), (33, 4), (33, 3), (2, 6), (18, 0)] {
+            marks.record_peer(drive, position);
+        }
+        assert_eq!(known_positions(marks.peers()), [(33, 4), (2, 6)]);
+    }
 
     #[test]
     fn watermarks_and_floors_are_monotonic() {

@@ -29,7 +29,7 @@ pub enum BootstrapFile {
     /// The node's Paxos acceptor state for bootstrapping a deployment.
     AcceptorState,
     /// The numbering of nodes and pools.
-    Layout,
+    Registry,
     /// This drive's share of the cluster secret, which is needed to open the drives.
     SecretShare,
     /// The master keys that objects need.
@@ -41,7 +41,7 @@ pub enum BootstrapFile {
 impl BootstrapFile {
     const ALL: [Self; 5] = [
         Self::AcceptorState,
-        Self::Layout,
+        Self::Registry,
         Self::SecretShare,
         Self::MasterKeys,
         Self::Mounts,
@@ -51,7 +51,7 @@ impl BootstrapFile {
     fn names(self) -> (&'static str, &'static str) {
         match self {
             Self::AcceptorState => ("sarsen.bootstrap", "sarsen.bootstrap.new"),
-            Self::Layout => ("sarsen.layout", "sarsen.layout.new"),
+            Self::Registry => ("sarsen.registry", "sarsen.registry.new"),
             Self::SecretShare => ("sarsen.share", "sarsen.share.new"),
             Self::MasterKeys => ("sarsen.keys", "sarsen.keys.new"),
             Self::Mounts => ("sarsen.mounts", "sarsen.mounts.new"),
@@ -59,7 +59,7 @@ impl BootstrapFile {
     }
 
     /// Replaces the file in the directory `path`, atomically and durably. The directory is created
-    /// if necessary for the acceptor state and the layout.
+    /// if necessary for the acceptor state and the registry.
     ///
     /// # Errors
     ///
@@ -207,7 +207,7 @@ mod tests {
     fn bootstrap_files_persist_and_directory_counts_as_empty() {
         let dir = TempDir::new();
         let path = dir.path().join("a/b");
-        for kind in [BootstrapFile::AcceptorState, BootstrapFile::Layout] {
+        for kind in [BootstrapFile::AcceptorState, BootstrapFile::Registry] {
             assert!(
                 BootstrapFile::SecretShare
                     .write(&path, b"where no drive is")
@@ -223,6 +223,6 @@ mod tests {
         BootstrapFile::AcceptorState.remove(&path).unwrap();
         BootstrapFile::AcceptorState.remove(&path).unwrap();
         assert_eq!(BootstrapFile::AcceptorState.read(&path).unwrap(), None);
-        assert!(BootstrapFile::Layout.read(&path).unwrap().is_some());
+        assert!(BootstrapFile::Registry.read(&path).unwrap().is_some());
     }
 }

@@ -357,7 +357,7 @@ pub(super) mod tests {
         }
         for newer in ["3", "2,\n  \"level\": 200"] {
             let fields = format!("\"format\": {newer},\n  \"extra\": 1");
-            let text = with_checksum(&body.replace("\"format\": 2,\n  \"level\": 8", &fields));
+            let text = with_checksum(&body.replace("\"format\": 2,\n  \"level\": 9", &fields));
             let parsed = DriveFormat::parse(text.as_bytes());
             assert!(matches!(parsed, Err(PathState::TooNew(..))), "{parsed:?}");
         }

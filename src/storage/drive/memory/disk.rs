@@ -72,11 +72,11 @@ pub(super) struct Disk {
     pub(super) queue: BTreeMap<QueueEntryId, Bytes>,
     /// The watermarks as of the last batch.
     watermarks: Watermarks,
-    peers: BTreeMap<u8, u64>,
+    peers: BTreeMap<u16, u64>,
     position: u64,
     /// The watermarks including updates since the last batch, which a crash may lose.
     unsynced_watermarks: Option<Watermarks>,
-    unsynced_peers: BTreeMap<u8, u64>,
+    unsynced_peers: BTreeMap<u16, u64>,
 }
 
 impl Disk {
@@ -433,7 +433,7 @@ impl Disk {
             .collect()
     }
 
-    pub(super) fn log_positions(&self) -> (u64, Vec<(u8, u64)>) {
+    pub(super) fn log_positions(&self) -> (u64, Vec<(u16, u64)>) {
         (
             self.position,
             self.peers

@@ -91,6 +91,7 @@ fn read(drive: &MemoryDrive) -> DriveFuture<DriveRecords> {
         record_key: test_key(),
         selector: VersionSelector::All,
         frames: InlineFrames::All,
+        membership: Epoch::default(),
     })
 }
 

@@ -117,7 +117,7 @@ pub(super) async fn log_positions_are_monotonic_and_durable(factory: &mut impl D
             "an acknowledged position is durable"
         );
     }
-    let peers = |list: &[(u8, u64)]| WatermarkUpdate {
+    let peers = |list: &[(u16, u64)]| WatermarkUpdate {
         peer_positions: list.to_vec(),
         ..WatermarkUpdate::default()
     };

@@ -226,6 +226,7 @@ impl Harness {
                 record_key,
                 selector,
                 frames: InlineFrames::All,
+                membership: Epoch::default(),
             })
             .await
     }
@@ -240,6 +241,7 @@ impl Harness {
             record_key: Arc::clone(record_key),
             selector: VersionSelector::All,
             frames: InlineFrames::Small,
+            membership: Epoch::default(),
         });
         records.await.expect("the records are readable")
     }
@@ -423,5 +425,6 @@ pub(super) fn prefix_scan(prefix: &str) -> Scan {
         delimiter: None,
         selector: VersionSelector::Latest,
         max_records: 1000,
+        membership: Epoch::default(),
     }
 }

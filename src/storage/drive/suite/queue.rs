@@ -52,7 +52,11 @@ async fn scan(
 
 async fn read(drive: &dyn Drive, entry: &QueueEntry, target: Option<u64>) -> Vec<QueueEntry> {
     let changes = vec![entry.id.change];
-    let entries = drive.read_queue(QueueRead { changes, target });
+    let entries = drive.read_queue(QueueRead {
+        changes,
+        target,
+        membership: types::Epoch::default(),
+    });
     entries.await.expect("queue read")
 }
 

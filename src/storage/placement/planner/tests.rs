@@ -53,6 +53,7 @@ impl Cluster {
         let limits = DomainLimits::for_drives(self.geometry, &self.drives);
         let limits = limits.ok_or(PlanError::TooFewDrives)?;
         let plan = plan_layout(&PlanRequest {
+            balances: true,
             geometry: self.geometry,
             limits,
             drives: &self.drives,

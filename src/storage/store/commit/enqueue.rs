@@ -254,6 +254,7 @@ impl ErasureSet {
         let read = QueueRead {
             changes: vec![self.change_id(record_key, header.seq)?],
             target: None,
+            membership: types::Epoch::default(),
         };
         let drives = sources.iter().filter_map(|index| self.drives.get(index));
         let reads = drives.map(|drive| timeout(READ_TIMEOUT, drive.read_queue(read.clone())));

@@ -114,7 +114,7 @@ impl WaitFor {
         if matches!(self, Self::Quorum | Self::All) {
             return query.await;
         }
-        let is_slow = (0..set.len()).any(|drive_index| set.stragglers.is_slow(drive_index));
+        let is_slow = (0..set.len()).any(|drive_index| set.stragglers().is_slow(drive_index));
         let limit = if is_slow {
             KNOWN_SLOW_TIMEOUT
         } else {
@@ -153,6 +153,7 @@ pub(crate) async fn recover_key_presuming(
             record_key: Arc::clone(record_key),
             selector,
             frames: InlineFrames::Small,
+            membership: types::Epoch::default(),
         };
         let drive_indices: Vec<usize> = (0..set.len()).collect();
         let decide = |responses: &DriveResponses| {

@@ -8,10 +8,12 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use drive::Record;
+use drive::{Record, RecordKey};
 use futures_util::StreamExt;
 use futures_util::stream::{self, BoxStream};
-use types::{ByteRange, RecordHeader, SequenceNumber, StorageClass, WriteSet};
+use types::{
+    ByteRange, DataLocation, Geometry, RecordHeader, SequenceNumber, StorageClass, WriteSet,
+};
 
 use crate::commit::CommitPayload;
 use crate::commit::rewrite::{fetch_record, first_extent};
@@ -21,7 +23,7 @@ use crate::record::location::{KeyLocation, locate_record};
 use crate::record::metadata::{Extent, ObjectMetadata};
 use crate::set::ErasureSet;
 use crate::shards::inline::KeyRef;
-use crate::shards::staging::Body;
+use crate::shards::staging::{Body, FixedEncoding};
 use crate::shards::stream::StoredVersion;
 
 /// Adapts the data of a stored version to the body of a write.
@@ -45,16 +47,22 @@ pub(crate) fn needs_reencoding(set: &ErasureSet, header: &RecordHeader) -> bool 
 }
 
 impl ErasureSet {
-    /// Encodes and stages an extent's data with the geometry that a new object would get.
+    /// Encodes and stages an extent's data with `geometry`, or the one that a new object would get.
     pub(crate) async fn reencode_extent(
         self: &Arc<Self>,
         loc: &KeyLocation,
         class: StorageClass,
         old: &Extent,
+        geometry: Option<Geometry>,
         bytes: BoxStream<'static, Result<Bytes, Error>>,
     ) -> Result<(StagedData, Extent), Error> {
+        let fixed = geometry.map(|geometry| FixedEncoding {
+            geometry,
+            // A download of shard files can continue only with other files.
+            may_inline: old.data_location == DataLocation::Inline,
+        });
         let staged = self
-            .stage_body(loc, old.size, class, &mut StoredBody(bytes))
+            .stage_body(loc, old.size, class, fixed, &mut StoredBody(bytes))
             .await;
         let (content, new_metadata) = staged.map_err(|error| match error {
             WriteError::Store(error) | WriteError::Body(error) => error,
@@ -88,7 +96,9 @@ impl ErasureSet {
         }
         let pieces: Vec<Result<Bytes, Error>> = frames.data().map(Ok).collect();
         let bytes = stream::iter(pieces).boxed();
-        let (content, extent) = self.reencode_extent(loc, change.class, old, bytes).await?;
+        let (content, extent) = self
+            .reencode_extent(loc, change.class, old, None, bytes)
+            .await?;
         let metadata = ObjectMetadata {
             extents: vec![extent],
             ..change.metadata.clone()
@@ -129,13 +139,33 @@ pub(crate) async fn reencode(
 ) -> Result<CommitPayload, Error> {
     let record_key = &key_ref.record_key;
     let header = &record.header;
-    let mut metadata = ObjectMetadata::decode(&record.metadata)?;
+    let metadata = ObjectMetadata::decode(&record.metadata)?;
     let old = first_extent(record)?;
     let (_, _, location) = locate_record(set.deployment, record_key).ok_or(Error::Damaged)?;
     let loc = KeyLocation::new(record_key.as_ref().clone(), &location, old.number);
     let version = StoredVersion::new(from, key_ref, *header, metadata.clone()).with_frames(frames);
     let bytes = version.stream(ByteRange::full(old.size)).boxed();
-    let (content, extent) = set.reencode_extent(&loc, header.class, &old, bytes).await?;
+    let (content, extent) = set
+        .reencode_extent(&loc, header.class, &old, None, bytes)
+        .await?;
+    if from.is_same(set) {
+        set.counters.count_reencoded();
+        tracing::debug!(?record_key, geometry = ?extent.geometry, "re-encoded a version with more parity");
+    }
+    Ok(reencoded_payload(
+        set, record_key, header, metadata, &content, extent,
+    ))
+}
+
+/// Returns the record that replaces the only extent of a version. It has no sequence number yet.
+pub(crate) fn reencoded_payload(
+    set: &ErasureSet,
+    record_key: &Arc<RecordKey>,
+    header: &RecordHeader,
+    mut metadata: ObjectMetadata,
+    content: &StagedData,
+    extent: Extent,
+) -> CommitPayload {
     let header = RecordHeader {
         seq: SequenceNumber::ZERO,
         geometry: extent.geometry,
@@ -145,12 +175,8 @@ pub(crate) async fn reencode(
         write_set: WriteSet::Any,
         ..*header
     };
-    if Arc::ptr_eq(from, set) {
-        set.counters.count_reencoded();
-        tracing::debug!(?record_key, geometry = ?header.geometry, "re-encoded a version with more parity");
-    }
     metadata.extents = vec![extent];
-    Ok(CommitPayload {
+    CommitPayload {
         record_key: Arc::clone(record_key),
         record: Arc::new(Record {
             header,
@@ -159,5 +185,5 @@ pub(crate) async fn reencode(
         }),
         inline: set.frames_by_drive(&header, content.frames.as_ref()),
         ready: content.ready,
-    })
+    }
 }

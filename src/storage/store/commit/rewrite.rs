@@ -248,7 +248,13 @@ async fn rebuild_inline_frames(
     Ok((0..set.len()).map(frame).collect())
 }
 
-fn encode_frame(key: &ShardKey, extent: &Extent, stripe: u64, index: usize, shard: &[u8]) -> Bytes {
+pub(crate) fn encode_frame(
+    key: &ShardKey,
+    extent: &Extent,
+    stripe: u64,
+    index: usize,
+    shard: &[u8],
+) -> Bytes {
     let id = FrameId {
         stripe,
         shard: u8::try_from(index).unwrap_or(u8::MAX),

@@ -13,6 +13,7 @@ use crate::protocol::messages::{ForwardedResponse, KeyOp};
 use crate::record::location::KeyLocation;
 use crate::set::ErasureSet;
 use crate::set::leaseholder::NOT_LEASEHOLDER;
+use crate::set::slow_heals::HealKind;
 
 /// Heals a key locally, or forwards the request to the slot's leaseholder.
 pub(crate) async fn heal_on_leaseholder(
@@ -29,7 +30,7 @@ pub(crate) async fn heal_on_leaseholder(
     }
     let mut request = HealRequest {
         depth,
-        membership: set.leaseholder.membership(),
+        membership: set.leaseholder.membership(loc.slot),
         is_resumed: false,
     };
     loop {
@@ -52,7 +53,7 @@ pub(crate) async fn serve_heal(
     slot: Slot,
     request: HealRequest,
 ) -> Result<ForwardedResponse, Error> {
-    if set.leaseholder.membership() < request.membership {
+    if set.leaseholder.membership(slot) < request.membership {
         // The sender retries, while this node applies the admission.
         return Err(NOT_LEASEHOLDER);
     }
@@ -69,13 +70,11 @@ pub(crate) async fn serve_heal(
         if !report.clean {
             healed_set.heal_queue.request_scan();
         }
-        Ok(report)
+        Ok(ForwardedResponse::HealReport(report))
     });
-    let id = (Arc::clone(record_key), request.depth);
-    match set.await_heal(id, request.is_resumed, heal).await {
-        Some(report) => report.map(ForwardedResponse::HealReport),
-        None => Ok(ForwardedResponse::HealRunning),
-    }
+    let id = (Arc::clone(record_key), HealKind::Repair(request.depth));
+    let response = set.await_heal(id, request.is_resumed, heal).await;
+    response.unwrap_or(Ok(ForwardedResponse::HealRunning))
 }
 
 /// Heals a key on its current leaseholder and updates the under-replicated list.

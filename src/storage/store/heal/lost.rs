@@ -230,6 +230,7 @@ impl HealTarget<'_> {
             record_key: Arc::clone(&self.key_ref.record_key),
             selector: VersionSelector::Exact(same_data.created_seq, same_data.seq),
             frames: InlineFrames::All,
+            membership: types::Epoch::default(),
         });
         let read_error = |_| Error::Unavailable(Cause::ShardUnreadable);
         let found = records.await.map_err(read_error)?.pop();

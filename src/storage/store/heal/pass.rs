@@ -1,28 +1,28 @@
-//! One pass over the keys of an erasure set, which heals them in the order of their records on disk
+//! One pass over the keys of some slots, which heals them in the order of their records on disk
 //! (decision 0100).
 //!
-//! One node reads the indexes of the set's drives, for all slots, and forwards each key to its
+//! One node reads the indexes of their drives, and forwards each key to its
 //! leaseholder. The index is in key order, which is random on disk, so keys are collected in batches
 //! and sorted by their log position on one drive. The other drives received the same writes in
 //! about the same order.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drive::RecordKey;
+use drive::{Drive, RecordKey};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use quorum::DriveMask;
 use tokio::time::Instant;
-use types::{DriveId, Slot};
+use types::{DataLocation, DriveId, Slot};
 
 use crate::error::Error;
 use crate::heal::forward::heal_tracked;
 use crate::list::union_scan::{KeyReplicas, UnionScan};
 use crate::protocol::heal::{HealDepth, KeyHealReport};
-use crate::record::location::locate_record;
-use crate::set::ErasureSet;
+use crate::set::pool::PoolPart;
 
 /// The most keys that one step compares or heals.
 const STEP_KEYS_MAX: usize = 4096;
@@ -147,14 +147,30 @@ impl PendingKey {
 /// How the drives responded while a batch was read.
 pub(super) struct BatchReport {
     pub(super) range: KeyRange,
+    pub(super) slots: BTreeMap<Slot, SlotReport>,
+    /// The number of keys that need no healing.
+    pub(super) healthy_keys: u64,
+}
+
+/// How the positions of one slot responded while a batch was read.
+pub(super) struct SlotReport {
     /// The drives that responded throughout. Empty if a record key was malformed.
     pub(super) responsive: DriveMask,
     /// Those of them that had no corrupt range.
     pub(super) fully_scanned: DriveMask,
     /// Those of these that counted toward the read quorum throughout.
     pub(super) voters: DriveMask,
-    /// The number of keys that need no healing.
-    pub(super) healthy_keys: u64,
+}
+
+/// Which keys a pass heals.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum PassKind {
+    /// All keys, with all of their shards.
+    Scrub,
+    /// The keys on which the drives differ.
+    Rebuild,
+    /// Those, and all multipart objects, whose records do not show that a part is lost.
+    RebuildFindingLosses,
 }
 
 /// What one step of a pass has done.
@@ -173,7 +189,8 @@ pub(super) enum PassStep {
 struct BatchReader {
     union: UnionScan,
     source: DriveId,
-    voters: DriveMask,
+    /// The voting positions of each slot when the batch started.
+    voters: Vec<DriveMask>,
     keys: Vec<PendingKey>,
     bytes: usize,
     healthy_keys: u64,
@@ -181,11 +198,9 @@ struct BatchReader {
 }
 
 /// A pass over a range of keys.
-///
-/// With [`HealDepth::Shards`] it heals every key, and otherwise those on which the drives differ.
 pub(super) struct KeyPass {
-    set: Arc<ErasureSet>,
-    depth: HealDepth,
+    part: PoolPart,
+    kind: PassKind,
     position: PassPosition,
     /// The exclusive end of the pass.
     end: Option<Vec<u8>>,
@@ -199,10 +214,10 @@ pub(super) struct KeyPass {
 
 impl KeyPass {
     /// Creates a pass from `position` to the end of the index.
-    pub(super) fn new(set: &Arc<ErasureSet>, depth: HealDepth, position: PassPosition) -> Self {
+    pub(super) fn new(part: PoolPart, kind: PassKind, position: PassPosition) -> Self {
         Self {
-            set: Arc::clone(set),
-            depth,
+            part,
+            kind,
             position,
             end: None,
             reader: None,
@@ -243,7 +258,7 @@ impl KeyPass {
         // A resumed batch ends where it did before, because its position says nothing of later keys.
         let resumed_end = self.position.batch.as_ref().map(|batch| batch.end.clone());
         let limit = resumed_end.clone().or_else(|| self.end.clone());
-        let memory = self.set.services.upload_pool.capacity() / BATCH_MEMORY_DIVISOR;
+        let memory = self.part.pool.services.upload_pool.capacity() / BATCH_MEMORY_DIVISOR;
         for _ in 0..STEP_KEYS_MAX {
             let Some(replicas) = reader.union.next().await else {
                 return self.finish_batch(reader, None, true);
@@ -265,20 +280,32 @@ impl KeyPass {
     }
 
     fn start_batch(&self) -> BatchReader {
-        let set = &self.set;
-        let voters = set.voting_drives();
-        let id_of = |index: usize| set.drives.get(index).map(|drive| drive.identity().drive);
+        let table = self.part.pool.rows.table();
         // A position refers to one drive, even if another node continues the batch.
         let resumed = self.position.batch.as_ref().map(|batch| batch.source);
-        let sources = set.local_drives_first().into_iter();
-        let sources = sources.filter(|index| voters.contains(*index));
-        let source = sources.min_by_key(|index| id_of(*index) != resumed);
-        let source = source.unwrap_or(0);
-        let source_id = id_of(source);
+        let sources = table.holders().filter(|holder| {
+            holder.member.is_voting()
+                && !holder
+                    .slots
+                    .without(holder.arriving)
+                    .and(self.part.slots)
+                    .is_empty()
+        });
+        let source = sources.min_by_key(|holder| {
+            (
+                Some(holder.member.identity().drive) != resumed,
+                !holder.is_local,
+            )
+        });
+        let source = source.map_or_else(
+            || self.part.pool.member(0),
+            |holder| Arc::clone(&holder.member),
+        );
         BatchReader {
-            union: UnionScan::new(set, self.position.start.clone()).with_positions_of(source),
-            source: source_id.unwrap_or(DriveId::from_bytes([0; 16])),
-            voters,
+            voters: self.voters(),
+            union: UnionScan::new(&self.part, self.position.start.clone())
+                .with_positions_of(source.number),
+            source: source.identity().drive,
             keys: Vec::new(),
             bytes: 0,
             healthy_keys: 0,
@@ -286,23 +313,43 @@ impl KeyPass {
         }
     }
 
+    /// Returns the voting positions of each slot.
+    fn voters(&self) -> Vec<DriveMask> {
+        let table = self.part.pool.rows.table();
+        let by_row = Vec::from_iter(table.rows.iter().map(|(row, _)| row.voters()));
+        self.part
+            .slots
+            .iter()
+            .map(|slot| by_row[table.row_index(slot)])
+            .collect()
+    }
+
     fn add_key(&self, reader: &mut BatchReader, replicas: &KeyReplicas) {
         let resumed = self.position.batch.as_ref();
         let is_done = |batch: &BatchPosition| {
-            batch.source == reader.source && replicas.disk_position < batch.next
+            batch.source == reader.source
+                && replicas
+                    .slot
+                    .is_some_and(|slot| reader.union.has_selected_positions(slot))
+                && replicas.disk_position < batch.next
         };
         if resumed.is_some_and(is_done) {
             return;
         }
-        if self.depth == HealDepth::Records && replicas.is_consistent() {
+        let is_exempt = match self.kind {
+            PassKind::Scrub => false,
+            PassKind::Rebuild => true,
+            PassKind::RebuildFindingLosses => replicas
+                .headers()
+                .all(|header| header.location != DataLocation::Parts),
+        };
+        if is_exempt && replicas.is_consistent() {
             // They were counted when a resumed batch was first read.
             reader.healthy_keys += u64::from(resumed.is_none());
             return;
         }
         let record_key = RecordKey::from_bytes(&replicas.record_key);
-        let located = record_key.as_ref();
-        let located = located.and_then(|key| locate_record(self.set.deployment, key));
-        let Some((record_key, (_, _, location))) = record_key.zip(located) else {
+        let Some((record_key, slot)) = record_key.zip(replicas.slot) else {
             reader.has_malformed_key = true;
             return;
         };
@@ -310,7 +357,7 @@ impl KeyPass {
         reader.bytes += replicas.record_key.len() + KEY_OVERHEAD;
         reader.keys.push(PendingKey {
             record_key: Arc::new(record_key),
-            slot: location.slot,
+            slot,
             disk_position: replicas.disk_position,
             weight: (size.unwrap_or(0) / BYTES_PER_WEIGHT).clamp(1, KEY_WEIGHT_MAX),
         });
@@ -323,21 +370,34 @@ impl KeyPass {
         end: Option<Vec<u8>>,
         is_last: bool,
     ) -> PassStep {
-        let responsive = if reader.has_malformed_key {
-            DriveMask::NONE
-        } else {
-            reader.union.responsive_drives()
-        };
-        let fully_scanned = responsive.intersection(reader.union.fully_scanned_drives());
-        let voters = reader.voters.intersection(self.set.voting_drives());
+        let voters = self
+            .voters()
+            .into_iter()
+            .zip(&reader.voters)
+            .map(|(after, before)| after.intersection(*before));
+        let slots = self.part.slots.iter().zip(voters).map(|(slot, voters)| {
+            let responsive = if reader.has_malformed_key {
+                DriveMask::NONE
+            } else {
+                reader.union.responsive_drives(slot)
+            };
+            let fully_scanned = responsive.intersection(reader.union.fully_scanned_drives(slot));
+            let voters = voters.intersection(fully_scanned);
+            (
+                slot,
+                SlotReport {
+                    responsive,
+                    fully_scanned,
+                    voters,
+                },
+            )
+        });
         let report = BatchReport {
             range: KeyRange {
                 start: self.position.start.clone(),
                 end: end.clone().or_else(|| self.end.clone()),
             },
-            responsive,
-            fully_scanned,
-            voters: voters.intersection(fully_scanned),
+            slots: slots.collect(),
             healthy_keys: reader.healthy_keys,
         };
         self.pending = reader.keys;
@@ -367,7 +427,12 @@ impl KeyPass {
     /// the end of the step.
     async fn heal_pending(&mut self) -> Vec<(PendingKey, Result<KeyHealReport, Error>)> {
         let deadline = Instant::now() + STEP_TIME;
-        let (set, depth) = (&self.set, self.depth);
+        let pool = &self.part.pool;
+        let depth = if self.kind == PassKind::Scrub {
+            HealDepth::Shards
+        } else {
+            HealDepth::Records
+        };
         let mut running = FuturesUnordered::new();
         let mut weight = 0;
         let mut results = Vec::new();
@@ -380,7 +445,8 @@ impl KeyPass {
             {
                 weight += key.weight;
                 running.push(async move {
-                    let report = heal_tracked(set, &key.record_key, key.slot, depth).await;
+                    let set = pool.set(key.slot);
+                    let report = heal_tracked(&set, &key.record_key, key.slot, depth).await;
                     (key, report)
                 });
             }

@@ -1,6 +1,6 @@
-//! The rebuild of this node's drives in one erasure set (commit rule 10, drive admission).
+//! The rebuild of this node's positions in one pool (commit rule 10, drive admission).
 //!
-//! A drive is complete once all of the following has happened under one membership index:
+//! A position is complete once all of the following has happened under one membership index:
 //!
 //! 1. Every key was compared on a read quorum of drives that had first been fenced at that index.
 //!    These have every write that the drive's predecessor can have helped to commit.
@@ -10,25 +10,30 @@
 //! None of this depends on a lease, because later writes have their own quorum. A stored position
 //! proves nothing: a resumed rebuild continues there, and then compares the earlier keys again.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use drive::{CommitWatermark, Drive, Status, WatermarkUpdate};
-use futures_util::future::{BoxFuture, join_all};
+use drive::{Drive, Fence, Status};
+use futures_util::future::BoxFuture;
+use futures_util::{StreamExt, stream};
+use layout::{PositionState, RowRef};
 use proto::Convert;
 use quorum::DriveMask;
-use types::{Epoch, Slot};
+use types::{Epoch, Slot, SlotMask};
 
-use crate::heal::pass::{BatchReport, KeyPass, KeyRange, PassPosition, PassStep, PendingKey};
+use crate::heal::pass::{
+    KeyPass, KeyRange, PassKind, PassPosition, PassStep, PendingKey, SlotReport,
+};
 use crate::heal::scan::ScanStats;
+use crate::heal::scope::VoterWatermarks;
 use crate::protocol::codec::decode_response;
-use crate::protocol::heal::{DriveCoverage, HealDepth, VerifiedDrive};
+use crate::protocol::heal::{DriveCoverage, VerifiedDrive};
 use crate::protocol::messages::{ForwardedRequest, ForwardedResponse};
 use crate::queue::DurableQueue;
-use crate::record::location::SlotMask;
-use crate::set::ErasureSet;
-use crate::set::fences::{raise_all_fences, raise_fences};
+use crate::set::fences::{FENCE_CONCURRENCY, raise_fence_on, raise_fences};
 use crate::set::leaseholder::Lease;
-use crate::set::rebuilt::RebuiltDrive;
+use crate::set::pool::Pool;
+use crate::set::rebuilt::RebuiltPosition;
 
 /// The most failed keys that are retried one by one. Further ones are found by comparing again.
 const FAILED_KEYS_MAX: usize = 4096;
@@ -46,70 +51,95 @@ pub enum RebuildStep {
 
 /// An incremental rebuild.
 pub struct Rebuild {
-    set: Arc<ErasureSet>,
+    pool: Arc<Pool>,
     queue: Arc<DurableQueue>,
-    membership: Epoch,
-    /// The drives that are not complete yet, as they were when the rebuild started.
-    targets: Vec<RebuiltDrive>,
-    /// The drives whose fences are known to be at least `membership` in every slot.
-    fenced: DriveMask,
+    /// The slots that are not complete yet.
+    slots: BTreeMap<Slot, SlotRebuild>,
     pass: KeyPass,
     /// The work that the current round leaves to the next.
     remainder: Remainder,
-    /// For each drive index, the slots whose queue entries the drive has.
-    queue_slots: Vec<SlotMask>,
     stats: ScanStats,
+}
+
+/// The rebuild of one slot. The masks have positions.
+#[derive(Default)]
+struct SlotRebuild {
+    /// The positions that are not complete yet, as they were when the rebuild started.
+    targets: Vec<RebuiltPosition>,
+    membership: Epoch,
+    /// The drives whose fence is known to be at least `membership`.
+    fenced: DriveMask,
+    /// The drives that may lack any of the remainder.
+    unfinished: DriveMask,
+    /// The drives that have the queue entries.
+    with_queue: DriveMask,
+    has_unreadable: bool,
+}
+
+impl SlotRebuild {
+    fn target_mask(&self) -> DriveMask {
+        self.targets.iter().map(|target| target.position).collect()
+    }
+
+    /// Records that only the `done` drives have some keys. Returns whether a target lacks them.
+    fn restrict_to(&mut self, done: DriveMask) -> bool {
+        let lacking = self.target_mask().without(done);
+        self.unfinished = self.unfinished.union(lacking);
+        !lacking.is_empty()
+    }
 }
 
 #[derive(Default)]
 struct Remainder {
     keys: Vec<PendingKey>,
     range: Option<KeyRange>,
-    /// The drives that may lack any of it.
-    drives: DriveMask,
 }
 
 impl Remainder {
-    fn add_range(&mut self, range: KeyRange, drives: DriveMask) {
-        if !drives.is_empty() {
-            self.drives = self.drives.union(drives);
-            self.range = Some(self.range.take().into_iter().fold(range, KeyRange::hull));
-        }
+    fn add_range(&mut self, range: KeyRange) {
+        self.range = Some(self.range.take().into_iter().fold(range, KeyRange::hull));
     }
 
-    fn add_key(&mut self, key: PendingKey, drives: DriveMask) {
+    fn add_key(&mut self, key: PendingKey) {
         if self.keys.len() >= FAILED_KEYS_MAX {
-            self.add_range(key.range(), drives);
-        } else if !drives.is_empty() {
-            self.drives = self.drives.union(drives);
+            self.add_range(key.range());
+        } else {
             self.keys.push(key);
         }
     }
 }
 
 impl Rebuild {
-    /// Creates the rebuild of the local drives of `set` that are rebuilding now.
+    /// Creates the rebuild of this node's positions that need one now.
     pub(crate) fn new(
-        set: &Arc<ErasureSet>,
+        pool: &Arc<Pool>,
         queue: &Arc<DurableQueue>,
         position: Option<&[u8]>,
     ) -> Self {
-        let membership = set.leaseholder.membership();
         let position = position.map(PassPosition::decode).unwrap_or_default();
-        let mut remainder = Remainder::default();
-        if let Some(visited) = position.visited() {
-            remainder.add_range(visited, DriveMask::all(set.len()));
+        let range = position.visited();
+        let mut slots = BTreeMap::<Slot, SlotRebuild>::new();
+        let mut kind = PassKind::Rebuild;
+        for target in pool.rebuild_status().1 {
+            if pool.rows.row(target.slot).state(target.position) == PositionState::Rebuilding {
+                kind = PassKind::RebuildFindingLosses;
+            }
+            let slot = slots.entry(target.slot).or_default();
+            slot.membership = slot.membership.max(target.membership);
+            if range.is_some() {
+                slot.unfinished.insert(target.position);
+            }
+            slot.targets.push(target);
         }
-        let describe = |(drive_index, drive)| RebuiltDrive::new(drive_index, drive, membership);
         Self {
-            targets: local_rebuilding_drives(set).map(describe).collect(),
-            set: Arc::clone(set),
+            pool: Arc::clone(pool),
             queue: Arc::clone(queue),
-            membership,
-            fenced: DriveMask::NONE,
-            pass: KeyPass::new(set, HealDepth::Records, position),
-            remainder,
-            queue_slots: vec![SlotMask::default(); set.len()],
+            pass: KeyPass::new(pool.part(slots.keys().copied().collect()), kind, position),
+            slots,
+            remainder: Remainder {
+                keys: Vec::new(),
+                range,
+            },
             stats: ScanStats::default(),
         }
     }
@@ -124,43 +154,55 @@ impl Rebuild {
         self.pass.position().encode()
     }
 
-    /// Returns whether the set's drives have changed, so that a new rebuild must replace this one.
+    /// Returns whether rows or drives have changed, so that a new rebuild must replace this one.
     pub fn is_outdated(&self) -> bool {
-        let is_known = |drive_index| {
-            self.target_mask().contains(drive_index) || self.set.is_rebuilt(drive_index)
+        let is_known = |current: &RebuiltPosition| {
+            let mut targets = self
+                .slots
+                .get(&current.slot)
+                .into_iter()
+                .flat_map(|slot| &slot.targets);
+            targets.any(|target| target.position == current.position && target.applies_to(current))
         };
-        self.targets.iter().any(|drive| !drive.is_valid(&self.set))
-            || !local_rebuilding_drives(&self.set).all(|(drive_index, _)| is_known(drive_index))
-    }
-
-    fn target_mask(&self) -> DriveMask {
-        self.targets.iter().map(|drive| drive.drive_index).collect()
+        !self.pool.rebuild_status().1.iter().all(is_known)
     }
 
     /// Reads a part of the index, heals some keys, or ends a round.
     pub fn step(&mut self) -> BoxFuture<'_, RebuildStep> {
         Box::pin(async move {
             if self.pass.is_between_batches() {
-                let unfenced = DriveMask::all(self.set.len()).without(self.fenced);
-                let raised = raise_all_fences(&self.set, unfenced, self.membership).await;
-                self.fenced = self.fenced.union(raised);
+                self.raise_fences().await;
             }
-            let targets = self.target_mask();
             match self.pass.step().await {
                 PassStep::Reading => {}
                 PassStep::BatchRead(batch) => {
                     self.stats.keys += batch.healthy_keys;
-                    let quorum = self.set.standard.read_quorum();
-                    let compared = compared_drives(&batch, self.fenced, quorum);
-                    self.remainder
-                        .add_range(batch.range, targets.without(compared));
+                    let quorum = self.pool.standard.read_quorum();
+                    for (slot, state) in &mut self.slots {
+                        let compared = batch
+                            .slots
+                            .get(slot)
+                            .map(|report| compared_drives(report, state.fenced, quorum));
+                        if state.restrict_to(compared.unwrap_or_default()) {
+                            self.remainder.add_range(batch.range.clone());
+                        }
+                    }
                 }
                 PassStep::Healed(results) => {
                     for (key, report) in results {
                         self.stats.keys += 1;
-                        self.stats.add_result(&self.set, &key.record_key, &report);
-                        let stale = report.map_or(targets, |report| report.stale_after);
-                        self.remainder.add_key(key, stale.intersection(targets));
+                        self.stats.add_result(&self.pool, &key.record_key, &report);
+                        let Some(state) = self.slots.get_mut(&key.slot) else {
+                            continue;
+                        };
+                        state.has_unreadable |= report
+                            .as_ref()
+                            .is_ok_and(|report| report.lost + report.undecidable > 0);
+                        let healed =
+                            report.map(|report| state.target_mask().without(report.stale_after));
+                        if state.restrict_to(healed.unwrap_or_default()) {
+                            self.remainder.add_key(key);
+                        }
                     }
                 }
                 PassStep::Finished => return self.finish_round().await,
@@ -169,69 +211,103 @@ impl Rebuild {
         })
     }
 
-    /// Publishes the drives that are complete, and prepares the next round for the others.
-    async fn finish_round(&mut self) -> RebuildStep {
-        let with_records = self.target_mask().without(self.remainder.drives);
-        if !with_records.is_empty() {
-            self.collect_queue_coverage().await;
-            let has_queue = |drive_index: &usize| {
-                let slots = self.queue_slots.get(*drive_index);
-                slots.is_some_and(SlotMask::is_all)
+    async fn raise_fences(&mut self) {
+        let mut raises = Vec::new();
+        for (slot, state) in &mut self.slots {
+            let set = self.pool.set(*slot);
+            let fence = Fence {
+                slot: *slot,
+                epoch: state.membership,
             };
-            let complete: DriveMask = with_records.iter().filter(has_queue).collect();
-            self.publish(complete).await;
+            raises.push(async move {
+                let unfenced = DriveMask::all(set.len()).without(state.fenced);
+                state.fenced = state
+                    .fenced
+                    .union(raise_fence_on(&set, unfenced, fence).await);
+            });
         }
-        if self.targets.is_empty() {
+        stream::iter(raises)
+            .buffer_unordered(FENCE_CONCURRENCY)
+            .count()
+            .await;
+    }
+
+    /// Publishes the positions that are complete, and prepares the next round for the others.
+    async fn finish_round(&mut self) -> RebuildStep {
+        if self
+            .slots
+            .values()
+            .any(|slot| !slot.target_mask().without(slot.unfinished).is_empty())
+        {
+            self.collect_queue_coverage().await;
+            self.publish().await;
+        }
+        self.slots.retain(|_, slot| !slot.targets.is_empty());
+        if self.slots.is_empty() {
             return RebuildStep::Finished;
         }
-        let Remainder { keys, range, .. } = std::mem::take(&mut self.remainder);
+        self.slots
+            .values_mut()
+            .for_each(|slot| slot.unfinished = DriveMask::NONE);
+        let Remainder { keys, range } = std::mem::take(&mut self.remainder);
         self.pass.repeat(keys, range);
         RebuildStep::Repeat
     }
 
     /// Has all nodes repair the queue entries of their slots. A node that does not respond adds none.
     async fn collect_queue_coverage(&mut self) {
-        let set = &self.set;
-        let request = ForwardedRequest::RepairQueue(set.global_id).to_proto();
-        let mut coverages = repair_queue(set, &self.queue).await;
-        for response in set.services.transport.broadcast(request).await {
+        let request = ForwardedRequest::RepairQueue(self.pool.id.into()).to_proto();
+        let mut coverages = repair_queue(&self.pool, &self.queue).await;
+        for response in self.pool.services.transport.broadcast(request).await {
             let response = response.ok().map(decode_response);
             if let Some(Ok(ForwardedResponse::QueueCoverage(remote))) = response {
                 coverages.extend(remote);
             }
         }
-        coverages.retain(|coverage| coverage.membership == self.membership);
         for coverage in coverages {
-            if let Some(slots) = self.queue_slots.get_mut(coverage.drive_index) {
-                *slots = slots.or(coverage.slots);
+            for (slot, state) in &mut self.slots {
+                if coverage.membership == state.membership && coverage.slots.contains(*slot) {
+                    state.with_queue.insert(coverage.drive_index);
+                }
             }
         }
     }
 
-    async fn publish(&mut self, complete: DriveMask) {
-        if complete.is_empty() {
-            return;
-        }
-        let set = &self.set;
-        let watermarks = lowest_watermarks(set).await;
-        let is_complete =
-            |drive: &mut RebuiltDrive| complete.contains(drive.drive_index) && drive.is_valid(set);
-        for rebuilt in self.targets.extract_if(.., is_complete) {
-            let Some(drive) = set.drives.get(rebuilt.drive_index) else {
+    /// Records the complete positions, and gives their drives the heal watermarks of the others.
+    /// Without those, every node would next scan its slots in full.
+    async fn publish(&mut self) {
+        let pool = &self.pool;
+        let watermarks = VoterWatermarks::fetch(pool).await;
+        let mut marks = BTreeMap::<u16, Vec<_>>::new();
+        for mut current in pool.rebuilding_positions() {
+            let Some(state) = self.slots.get_mut(&current.slot) else {
                 continue;
             };
-            drive.mark_committed(watermarks.clone());
-            set.record_rebuilt(RebuiltDrive::new(
-                rebuilt.drive_index,
-                drive,
-                self.membership,
-            ));
+            let is_complete = state
+                .with_queue
+                .without(state.unfinished)
+                .contains(current.position);
+            let is_current = |target: &mut RebuiltPosition| {
+                target.position == current.position && target.applies_to(&current)
+            };
+            if is_complete && state.targets.extract_if(.., is_current).count() > 0 {
+                let mark = watermarks
+                    .lowest(pool, current.slot)
+                    .map(|mark| (current.slot, mark));
+                marks.entry(current.member.number).or_default().extend(mark);
+                current.has_unreadable = state.has_unreadable;
+                pool.rebuilt.lock().insert(current.key(), current);
+            }
+        }
+        for (drive, marks) in marks {
+            pool.member(drive)
+                .mark_committed(marks.into_iter().collect());
         }
     }
 }
 
 /// Returns the drives that were compared with a fenced read quorum throughout a batch.
-fn compared_drives(batch: &BatchReport, fenced: DriveMask, read_quorum: usize) -> DriveMask {
+fn compared_drives(batch: &SlotReport, fenced: DriveMask, read_quorum: usize) -> DriveMask {
     if batch.voters.intersection(fenced).len() >= read_quorum {
         batch.responsive.intersection(fenced)
     } else {
@@ -239,71 +315,84 @@ fn compared_drives(batch: &BatchReport, fenced: DriveMask, read_quorum: usize) -
     }
 }
 
-/// Returns this node's rebuilding drives in `set`, with their indices.
-pub(crate) fn local_rebuilding_drives(
-    set: &ErasureSet,
-) -> impl Iterator<Item = (usize, &Arc<dyn Drive>)> {
-    let drives = set.drives.iter().enumerate();
-    drives.filter(|(index, drive)| !set.is_remote(*index) && drive.status() == Status::Rebuilding)
-}
-
-/// Returns the lowest heal watermarks of the voting drives.
-///
-/// A rebuilt drive has the records that they cover. Without them, every node would next scan its
-/// slots in full.
-async fn lowest_watermarks(set: &ErasureSet) -> WatermarkUpdate {
-    let voters = set.voting_drives().iter();
-    let voters = voters.filter_map(|drive_index| set.drives.get(drive_index));
-    let responses = join_all(voters.map(|drive| drive.heal_watermarks())).await;
-    let mut update = WatermarkUpdate::default();
-    for slot in (0..Slot::COUNT).map(Slot::new) {
-        let marks = responses.iter().flatten().map(|marks| marks.get(slot));
-        if let Some(mark) = marks.min().flatten() {
-            update.floors.push((slot, mark.epoch));
-            update.watermarks.push(CommitWatermark {
-                slot,
-                epoch: mark.epoch,
-                committed: mark.sequence,
-                complete: mark.sequence,
-            });
-        }
-    }
-    update
-}
-
 /// Copies the pending queue entries of this process's slots to the drives that lack them. Returns
 /// the slots that each drive has afterwards.
-pub(crate) async fn repair_queue(
-    set: &Arc<ErasureSet>,
-    queue: &DurableQueue,
-) -> Vec<DriveCoverage> {
+pub(crate) async fn repair_queue(pool: &Arc<Pool>, queue: &DurableQueue) -> Vec<DriveCoverage> {
     // Read first, so that the fences of the leases are at least as high.
-    let membership = set.leaseholder.membership();
-    let raised = raise_fences(set, set.leaseholder.leases()).await;
+    let memberships = Vec::from_iter(
+        SlotMask::all()
+            .iter()
+            .map(|slot| pool.leaseholder.membership(slot)),
+    );
+    let raised = raise_fences(pool, pool.leaseholder.leases()).await;
     let leases: Vec<Lease> = raised.iter().map(|(lease, _)| *lease).collect();
-    let report = queue.repair(set, &leases).await;
-    let coverage = |drive_index| {
-        let has_slot = |(lease, fenced): &&(Lease, DriveMask)| {
-            let slot = lease.fence.slot;
-            fenced.contains(drive_index)
-                && !report.unfinished.contains(slot)
-                && set.leaseholder.lease(slot) == Ok(*lease)
-        };
-        let slots = raised.iter().filter(has_slot);
-        DriveCoverage {
-            drive_index,
-            membership,
-            slots: slots.map(|(lease, _)| lease.fence.slot).collect(),
+    let report = queue.repair(pool, &leases).await;
+    let mut covered = BTreeMap::<(usize, Epoch), SlotMask>::new();
+    for (lease, fenced) in raised {
+        let slot = lease.fence.slot;
+        if pool.leaseholder.lease(slot) == Ok(lease) {
+            for position in fenced.intersection(report.complete_drives(slot)).iter() {
+                covered
+                    .entry((position, memberships[slot.index()]))
+                    .or_default()
+                    .insert(slot);
+            }
         }
+    }
+    let coverage = |((drive_index, membership), slots)| DriveCoverage {
+        drive_index,
+        membership,
+        slots,
     };
-    report.complete_drives.iter().map(coverage).collect()
+    covered.into_iter().map(coverage).collect()
 }
 
-/// Returns the drives of `set` that a rebuild has completed under the current membership index.
-pub(crate) fn verified_drives(set: &ErasureSet) -> impl Iterator<Item = VerifiedDrive> {
-    set.rebuilt_drives().into_iter().map(|drive| VerifiedDrive {
-        set: set.number,
-        drive_index: drive.drive_index,
-        membership_epoch: drive.membership,
-    })
+/// Returns this node's rebuilding drives of which a rebuild has completed every position.
+pub(crate) fn verified_drives(pool: &Pool) -> Vec<VerifiedDrive> {
+    let table = pool.rows.table();
+    let (rebuilt, _) = pool.rebuild_status();
+    let drives = table
+        .drives
+        .iter()
+        .filter(|holder| holder.is_local && holder.member.status() == Status::Rebuilding);
+    drives
+        .filter_map(|holder| {
+            let drive = holder.member.number;
+            let own = || {
+                rebuilt
+                    .iter()
+                    .filter(|result| result.member.number == drive)
+            };
+            let is_complete = SlotMask::from_iter(own().map(|result| result.slot)) == holder.slots;
+            let membership_epoch = own()
+                .map(|result| result.membership)
+                .max()
+                .unwrap_or_default();
+            is_complete.then_some(VerifiedDrive {
+                pool: pool.id,
+                drive,
+                membership_epoch,
+            })
+        })
+        .collect()
+}
+
+/// Returns this node's positions whose rebuild is complete, each with whether its slot has a version
+/// that could not be read.
+pub(crate) fn verified_positions(pool: &Pool) -> Vec<(RowRef, bool)> {
+    let convert = |result: RebuiltPosition| {
+        Some((
+            RowRef {
+                slot: result.slot.number(),
+                position: result.position.try_into().ok()?,
+                fence: result.membership.as_u64(),
+            },
+            result.has_unreadable,
+        ))
+    };
+    pool.rebuild_status()
+        .0
+        .into_iter()
+        .filter_map(convert)
+        .collect()
 }

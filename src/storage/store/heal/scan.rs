@@ -11,10 +11,10 @@
 use std::collections::{BTreeSet, HashSet, VecDeque};
 use std::sync::Arc;
 
-use drive::{KeySpace, RecordKey, WatermarkUpdate};
+use drive::{KeySpace, RecordKey};
 use futures_util::future::{BoxFuture, join_all};
 use quorum::{DriveMask, ProtocolRule, is_rule_disabled};
-use types::{DataLocation, DeploymentId, RecordHeader, RecordKind, Slot};
+use types::{DataLocation, DeploymentId, RecordHeader, RecordKind, Slot, SlotMask};
 
 use crate::error::Error;
 use crate::heal::scope::ScanScope;
@@ -24,11 +24,11 @@ use crate::list::union_scan::{
 };
 use crate::protocol::heal::{HealDepth, KeyHealReport};
 use crate::queue::DurableQueue;
-use crate::record::location::{SlotMask, locate_record};
-use crate::set::ErasureSet;
+use crate::record::location::locate_record;
 use crate::set::fences::raise_fences;
 use crate::set::file_check::FileSampler;
 use crate::set::leaseholder::Lease;
+use crate::set::pool::Pool;
 
 /// The maximum number of keys compared in one step.
 const MAX_KEYS_PER_STEP: usize = 512;
@@ -72,13 +72,13 @@ impl ScanStats {
     /// Counts the result of healing a key, and logs a failure.
     pub(super) fn add_result(
         &mut self,
-        set: &ErasureSet,
+        pool: &Pool,
         record_key: &RecordKey,
         result: &Result<KeyHealReport, Error>,
     ) {
         self.examined += 1;
         let report = result.as_ref().inspect_err(|error| {
-            tracing::warn!(object = set.object_name(record_key), %error, "failed to heal key");
+            tracing::warn!(object = pool.object_name(record_key), %error, "failed to heal key");
         });
         self.unhealed += u64::from(!report.is_ok_and(|report| report.clean));
         self.failed += u64::from(report.is_err());
@@ -92,32 +92,32 @@ impl ScanStats {
     }
 }
 
-/// An incremental heal scan of all sets.
+/// An incremental heal scan of all pools.
 pub struct HealScan {
     deployment: DeploymentId,
-    sets: Vec<Arc<ErasureSet>>,
+    pools: Vec<Arc<Pool>>,
     /// Whether to omit the records that heal watermarks cover.
     changes_only: bool,
-    /// Whether the scope of any set so far omitted records.
+    /// Whether the scope of any pool so far omitted records.
     is_partial: bool,
-    /// The index of the current set.
-    set: usize,
-    progress: Option<SetProgress>,
+    /// The index of the current pool.
+    pool: usize,
+    progress: Option<PoolProgress>,
     stats: ScanStats,
     keys_visited: u64,
     queue: Arc<DurableQueue>,
     /// Whether no key or drive has been skipped so far.
     gapless: bool,
-    /// The sets that must be scanned completely. The others cannot contain data.
-    required_sets: HashSet<usize>,
+    /// The pools that must be scanned completely. The others cannot contain data.
+    required_pools: HashSet<usize>,
     start_key: Vec<u8>,
 }
 
 /// A record key and its slot.
 type ParsedKey = (Arc<RecordKey>, Slot);
 
-/// The state of the scan of one set.
-struct SetProgress {
+/// The state of the scan of one pool.
+struct PoolProgress {
     scope: ScanScope,
     union: UnionScan,
     /// Keys to heal before the scan continues, although the scope may omit them.
@@ -138,51 +138,43 @@ struct SetProgress {
     from_start: bool,
 }
 
-impl SetProgress {
+impl PoolProgress {
     /// Copies the pending queue entries to the drives that lack them.
-    async fn repair_queue(&mut self, set: &Arc<ErasureSet>, queue: &DurableQueue) {
-        let is_current = |lease: &Lease| set.leaseholder.lease(lease.fence.slot) == Ok(*lease);
+    async fn repair_queue(&mut self, pool: &Arc<Pool>, queue: &DurableQueue) {
+        let is_current = |lease: &Lease| pool.leaseholder.lease(lease.fence.slot) == Ok(*lease);
         let mut leases: Vec<Lease> = self.leases.iter().map(|(lease, _)| *lease).collect();
         leases.retain(is_current);
-        let report = queue.repair(set, &leases).await;
+        let report = queue.repair(pool, &leases).await;
         for (lease, raised) in self.leases.iter_mut().filter(|entry| is_current(&entry.0)) {
-            *raised = if report.unfinished.contains(lease.fence.slot) {
-                DriveMask::NONE
-            } else {
-                raised.intersection(report.complete_drives)
-            };
+            *raised = raised.intersection(report.complete_drives(lease.fence.slot));
         }
     }
 
     /// Queues the parts with this prefix, which belong to `slot`.
-    async fn queue_parts(&mut self, set: &Arc<ErasureSet>, prefix: Vec<u8>, slot: Slot) {
-        let mut parts = UnionScan::with_prefix(set, prefix);
+    async fn queue_parts(&mut self, pool: &Arc<Pool>, prefix: Vec<u8>, slot: Slot) {
+        let mut parts = UnionScan::with_prefix(&pool.set(slot), prefix);
         while let Some(part) = parts.next().await {
             let record_key = RecordKey::from_bytes(&part.record_key);
             self.queued
                 .extend(record_key.map(|key| (Arc::new(key), slot)));
         }
-        if !parts.is_complete() {
+        if !parts.is_complete(slot) {
             self.unclean.insert(slot);
         }
     }
 
     /// Makes the next scan read those slots in full whose watermarks may cover unfinished work.
-    fn record_pending_work(&self, set: &ErasureSet, is_complete: bool) {
+    fn record_pending_work(&self, pool: &Pool, complete: SlotMask) {
         let full = self.scope.full_slots();
         let unclean: SlotMask = self.unclean.iter().copied().collect();
         let uncollected = self.uncollected.iter().copied().collect();
-        let done = if is_complete {
-            full
-        } else {
-            SlotMask::default()
-        };
-        set.rescan
+        let done = full.and(complete);
+        pool.rescan
             .update_full(done, full.and(unclean).or(uncollected));
     }
 
     /// Returns whether to check the shard files of a key whose records are consistent.
-    fn should_check_files(&mut self, set: &ErasureSet, replicas: &KeyReplicas) -> bool {
+    fn should_check_files(&mut self, pool: &Pool, replicas: &KeyReplicas) -> bool {
         if !replicas
             .headers()
             .any(|header| header.location == DataLocation::File)
@@ -190,7 +182,7 @@ impl SetProgress {
             return false;
         }
         match &mut self.sample {
-            Some(sample) if !set.full_file_check.is_requested() => {
+            Some(sample) if !pool.full_file_check.is_requested() => {
                 // Sampling is pointless while a drive is offline, since the store cannot be
                 // reported as healed.
                 !replicas.by_drive.contains(&DriveContent::Offline) && sample.sample_next()
@@ -205,24 +197,24 @@ impl HealScan {
     /// scan.
     pub(crate) fn new(
         deployment: DeploymentId,
-        sets: &[Arc<ErasureSet>],
-        required_sets: HashSet<usize>,
+        pools: &[Arc<Pool>],
+        required_pools: HashSet<usize>,
         queue: &Arc<DurableQueue>,
         position: Option<&[u8]>,
     ) -> Self {
-        let (set, start_key) = split_position(position.unwrap_or_default());
+        let (pool, start_key) = split_position(position.unwrap_or_default());
         Self {
             deployment,
-            sets: sets.to_vec(),
+            pools: pools.to_vec(),
             changes_only: false,
             is_partial: false,
-            set,
+            pool,
             progress: None,
             stats: ScanStats::default(),
             keys_visited: 0,
             queue: Arc::clone(queue),
-            gapless: set == 0 && start_key.is_empty(),
-            required_sets,
+            gapless: pool == 0 && start_key.is_empty(),
+            required_pools,
             start_key,
         }
     }
@@ -256,22 +248,24 @@ impl HealScan {
             .map_or(self.start_key.as_slice(), |progress| {
                 progress.union.position()
             });
-        join_position(self.set, key)
+        join_position(self.pool, key)
     }
 
     /// Processes the next batch of keys. Returns `false` at the end.
     pub fn step(&mut self) -> BoxFuture<'_, bool> {
         Box::pin(async move {
-            let Some(set) = self.sets.get(self.set).cloned() else {
+            let Some(pool) = self.pools.get(self.pool).cloned() else {
                 self.stats.complete = self.gapless;
                 return false;
             };
             let mut progress = match self.progress.take() {
                 Some(progress) => progress,
-                None => self.start_set(&set).await,
+                None => self.start_pool(&pool).await,
             };
-            let (keys_to_heal, ended) = self.next_keys(&set, &mut progress).await;
-            let heals = keys_to_heal.iter().map(|(record_key, slot)| {
+            let (keys_to_heal, ended) = self.next_keys(&pool, &mut progress).await;
+            let pool = &pool;
+            let heals = keys_to_heal.iter().map(|(record_key, slot)| async move {
+                let set = pool.set(*slot);
                 let healing = heal(
                     &set,
                     record_key,
@@ -279,21 +273,22 @@ impl HealScan {
                     HealDepth::Records,
                     HealMode::Repair,
                 );
-                set.under_replicated
+                pool.under_replicated
                     .track_heal(record_key, set.len(), healing)
+                    .await
             });
             for (report, (record_key, slot)) in join_all(heals).await.iter().zip(&keys_to_heal) {
                 // If the lease has moved, the new leaseholder scans the key.
-                if report.is_ok() || set.leaseholder.holds(*slot) {
-                    self.stats.add_result(&set, record_key, report);
+                if report.is_ok() || pool.leaseholder.holds(*slot) {
+                    self.stats.add_result(pool, record_key, report);
                     if !report.as_ref().is_ok_and(|report| report.clean) {
                         progress.unclean.insert(*slot);
                     }
                 }
             }
             if ended {
-                progress.repair_queue(&set, &self.queue).await;
-                self.finish_set(&set, &progress);
+                progress.repair_queue(pool, &self.queue).await;
+                self.finish_pool(pool, &progress);
             } else {
                 self.progress = Some(progress);
             }
@@ -301,11 +296,11 @@ impl HealScan {
         })
     }
 
-    /// Returns the next keys to heal, and whether they are the last of the set.
+    /// Returns the next keys to heal, and whether they are the last of the pool.
     async fn next_keys(
         &mut self,
-        set: &Arc<ErasureSet>,
-        progress: &mut SetProgress,
+        pool: &Arc<Pool>,
+        progress: &mut PoolProgress,
     ) -> (Vec<ParsedKey>, bool) {
         let mut keys_to_heal = Vec::new();
         let mut deleted = 0;
@@ -328,30 +323,30 @@ impl HealScan {
             progress.unvisited.remove(replicas.record_key.as_slice());
             let Some((record_key, slot)) = self.parse_key(&replicas.record_key) else {
                 self.stats.keys += 1;
-                if needs_heal(set, &replicas, None) {
+                if needs_heal(pool, &replicas, None) {
                     tracing::warn!("failed to heal a malformed record key");
                     self.stats.unhealed += 1;
                     self.gapless = false;
                 }
                 continue;
             };
-            if !progress.scope.contains(slot) || !set.leaseholder.holds(slot) {
+            if !progress.scope.contains(slot) || !pool.leaseholder.holds(slot) {
                 continue;
             }
             self.stats.keys += 1;
             // A scan that omits drives raises no watermark, so the next one finds the tombstone.
-            if has_due_tombstone(set, &replicas, Some(slot))
-                && defers_collection(set, slot)
-                && !progress.scope.omits_drives()
+            if has_due_tombstone(pool, &replicas, Some(slot))
+                && defers_collection(pool, slot)
+                && progress.union.is_complete(slot)
             {
                 progress.uncollected.insert(slot);
             }
             if let Some(prefix) = progress.scope.omitted_parts(&record_key, slot, &replicas) {
-                progress.queue_parts(set, prefix, slot).await;
+                progress.queue_parts(pool, prefix, slot).await;
                 // Last, because only the upload's tombstone leads a later scan to the parts.
                 progress.queued.push_back((record_key, slot));
-            } else if needs_heal(set, &replicas, Some(slot))
-                || progress.should_check_files(set, &replicas)
+            } else if needs_heal(pool, &replicas, Some(slot))
+                || progress.should_check_files(pool, &replicas)
             {
                 keys_to_heal.push((record_key, slot));
                 let is_deleted = replicas
@@ -363,27 +358,28 @@ impl HealScan {
         (keys_to_heal, false)
     }
 
-    async fn start_set(&mut self, set: &Arc<ErasureSet>) -> SetProgress {
+    async fn start_pool(&mut self, pool: &Arc<Pool>) -> PoolProgress {
         let start_key = std::mem::take(&mut self.start_key);
         let from_start = start_key.is_empty();
-        let held = set.leaseholder.leases();
-        let leases = raise_fences(set, held.clone()).await;
+        let held = pool.leaseholder.leases();
+        let leases = raise_fences(pool, held.clone()).await;
         // These objects are committed, so this scan finds them.
-        set.rescan.take_moved_parts();
+        pool.rescan.take_moved_parts();
         let committed = leases
             .iter()
-            .map(|(lease, _)| set.leaseholder.committed_sequence(*lease));
+            .map(|(lease, _)| pool.leaseholder.committed_sequence(*lease));
         let committed = committed.collect();
-        let check_all_files = from_start && set.full_file_check.take_due(set.offline_count() == 0);
+        let check_all_files =
+            from_start && pool.full_file_check.take_due(pool.offline_drives() == 0);
         let scope = if self.changes_only && !check_all_files {
-            ScanScope::changes(set, &held).await
+            ScanScope::changes(pool, &held).await
         } else {
             ScanScope::full(&held)
         };
         self.is_partial |= scope.is_partial();
-        let unvisited = scope.is_partial().then(|| set.unhealed.keys());
-        SetProgress {
-            union: scope.scan(set, start_key),
+        let unvisited = scope.is_partial().then(|| pool.unhealed.keys());
+        PoolProgress {
+            union: scope.scan(pool, start_key),
             scope,
             queued: VecDeque::new(),
             unvisited: unvisited.into_iter().flatten().collect(),
@@ -396,54 +392,56 @@ impl HealScan {
         }
     }
 
-    /// Finishes the scan of a set and sends commit floors for its healthy slots.
-    fn finish_set(&mut self, set: &Arc<ErasureSet>, progress: &SetProgress) {
-        let is_complete = progress.union.is_complete() && progress.from_start;
-        self.gapless &= is_complete || !self.required_sets.contains(&self.set);
-        self.set += 1;
+    /// Finishes the scan of a pool and sends commit floors for its healthy slots.
+    fn finish_pool(&mut self, pool: &Arc<Pool>, progress: &PoolProgress) {
+        let slots = progress.scope.slots();
+        let complete = SlotMask::from_iter(
+            slots
+                .iter()
+                .filter(|slot| progress.union.is_complete(*slot)),
+        );
+        let is_complete = complete == slots
+            && progress.from_start
+            && !(slots.is_empty() && pool.offline_drives() > 0);
+        self.gapless &= is_complete || !self.required_pools.contains(&self.pool);
+        self.pool += 1;
         let is_current = |(lease, _): &&(Lease, DriveMask)| {
-            set.leaseholder.lease(lease.fence.slot) == Ok(*lease)
+            pool.leaseholder.lease(lease.fence.slot) == Ok(*lease)
         };
         if progress.from_start {
-            progress.record_pending_work(set, is_complete);
+            progress.record_pending_work(pool, complete);
             let leases_unchanged =
                 !progress.leases.is_empty() && progress.leases.iter().all(|held| is_current(&held));
             if progress.sample.is_none() && !(is_complete && leases_unchanged) {
-                set.full_file_check.mark_unfinished();
+                pool.full_file_check.mark_unfinished();
             }
         }
-        if !is_complete {
+        if !is_complete && (complete.is_empty() || !progress.from_start) {
             return;
         }
         // Most under-replicated keys are healed by now, even in slots whose lease has moved.
         // Recheck them now, so that a later health probe need not wait for it.
-        set.prioritize_heal(|_| true);
-        let all = DriveMask::all(set.len());
-        let moved_parts = set.rescan.take_moved_parts();
+        pool.prioritize_heal(|_| true);
+        let all = DriveMask::all(pool.width());
+        let moved_parts = pool.rescan.take_moved_parts();
         let mut floors = Vec::new();
         for (held @ (lease, raised), committed) in progress.leases.iter().zip(&progress.committed) {
             let slot = lease.fence.slot;
-            if !is_current(&held) || *raised != all || progress.unclean.contains(&slot) {
+            if !is_current(&held)
+                || *raised != all
+                || !complete.contains(slot)
+                || progress.unclean.contains(&slot)
+            {
                 continue;
             }
-            set.leaseholder.mark_verified(*lease);
+            pool.leaseholder.mark_verified(*lease);
             if !moved_parts.contains(slot) {
-                set.leaseholder
+                pool.leaseholder
                     .mark_fully_replicated_through(*lease, *committed);
                 floors.push((slot, lease.epoch));
             }
         }
-        if floors.is_empty() {
-            return;
-        }
-        let watermarks = WatermarkUpdate {
-            watermarks: Vec::new(),
-            floors,
-            peer_positions: set.log_positions(),
-        };
-        for drive in &set.drives {
-            drive.mark_committed(watermarks.clone());
-        }
+        pool.send_marks(&[], &floors);
     }
 
     fn parse_key(&self, record_key: &[u8]) -> Option<ParsedKey> {
@@ -454,8 +452,8 @@ impl HealScan {
 }
 
 /// Returns whether a key must be passed to heal.
-fn needs_heal(set: &ErasureSet, replicas: &KeyReplicas, slot: Option<Slot>) -> bool {
-    let is_listed = || set.unhealed.get(&replicas.record_key).is_some();
+fn needs_heal(pool: &Pool, replicas: &KeyReplicas, slot: Option<Slot>) -> bool {
+    let is_listed = || pool.unhealed.get(&replicas.record_key).is_some();
     if !replicas.is_consistent() || is_listed() {
         return true;
     }
@@ -471,15 +469,15 @@ fn needs_heal(set: &ErasureSet, replicas: &KeyReplicas, slot: Option<Slot>) -> b
     {
         return true;
     }
-    has_due_tombstone(set, replicas, slot)
+    has_due_tombstone(pool, replicas, slot)
 }
 
 /// Returns whether a key has a tombstone from before the current lease.
-fn has_due_tombstone(set: &ErasureSet, replicas: &KeyReplicas, slot: Option<Slot>) -> bool {
+fn has_due_tombstone(pool: &Pool, replicas: &KeyReplicas, slot: Option<Slot>) -> bool {
     let mut tombstones = replicas
         .headers()
         .filter(|header| header.kind == RecordKind::Tombstone);
-    let lease = || slot.and_then(|slot| set.leaseholder.lease(slot).ok());
+    let lease = || slot.and_then(|slot| pool.leaseholder.lease(slot).ok());
     let due = |lease: Lease, header: &RecordHeader| {
         header.seq.epoch < lease.epoch || is_rule_disabled(ProtocolRule::CollectInLaterEpoch)
     };
@@ -487,6 +485,6 @@ fn has_due_tombstone(set: &ErasureSet, replicas: &KeyReplicas, slot: Option<Slot
 }
 
 /// Returns whether heal keeps the due tombstones of a slot although the key is healthy.
-fn defers_collection(set: &ErasureSet, slot: Slot) -> bool {
-    set.relocating_slots.read().contains(slot) || set.has_rebuilding_drive()
+fn defers_collection(pool: &Arc<Pool>, slot: Slot) -> bool {
+    pool.relocating_slots.read().contains(slot) || pool.set(slot).has_rebuilding_drive()
 }

@@ -1,23 +1,25 @@
 //! Determines which records a heal scan must visit (decision 0063).
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use drive::Drive;
 use drive::{HealWatermarks, KeySpace, RecordKey};
 use futures_util::future::join_all;
-use quorum::DriveMask;
-use types::{RecordKind, SequenceNumber, Slot};
+use layout::PositionState;
+use types::{RecordKind, SequenceNumber, Slot, SlotMask};
 
 use crate::list::union_scan::{KeyReplicas, UnionScan};
-use crate::record::location::SlotMask;
-use crate::set::ErasureSet;
 use crate::set::leaseholder::Lease;
+use crate::set::pool::Pool;
+use crate::set::rows::Row;
 
-/// The records of one set that a scan visits: those of some slots, above their heal watermarks.
+/// The records of one pool that a scan visits: those of some slots, above their heal watermarks.
 pub(super) struct ScanScope {
-    marks: Arc<HealWatermarks>,
-    /// The drives whose watermarks are unknown because they were offline or rebuilding. They are not
-    /// scanned, even if they return.
-    offline: DriveMask,
+    marks: HealWatermarks,
+    /// The drives whose watermarks are known. The others were
+    /// offline or rebuilding, and are not scanned even if they return. `None` if all are scanned.
+    voters: Option<BTreeSet<u16>>,
 }
 
 impl ScanScope {
@@ -26,8 +28,8 @@ impl ScanScope {
         let slots = leases.iter().map(|lease| lease.fence.slot);
         let marks = slots.map(|slot| (slot, SequenceNumber::ZERO));
         Self {
-            marks: Arc::new(marks.collect()),
-            offline: DriveMask::NONE,
+            marks: marks.collect(),
+            voters: None,
         }
     }
 
@@ -35,25 +37,15 @@ impl ScanScope {
     ///
     /// A slot's watermark is the lowest on any drive, so it is also valid for a drive that was
     /// rolled back. A drive that reports none makes the scope full, unless it is being rebuilt.
-    pub(super) async fn changes(set: &ErasureSet, leases: &[Lease]) -> Self {
+    pub(super) async fn changes(pool: &Pool, leases: &[Lease]) -> Self {
         if leases.is_empty() {
             return Self::full(leases);
         }
-        let voting = set.voting_drives();
-        let responses = join_all(set.drives.iter().map(|drive| drive.heal_watermarks())).await;
-        let mut by_drive = Vec::new();
-        let mut offline = DriveMask::NONE;
-        for (drive_index, response) in responses.into_iter().enumerate() {
-            match response {
-                _ if !voting.contains(drive_index) => offline.insert(drive_index),
-                Err(drive::Error::Offline(_)) => offline.insert(drive_index),
-                response => by_drive.push(response.unwrap_or_default()),
-            }
-        }
-        let full = set.rescan.full();
+        let by_drive = VoterWatermarks::fetch(pool).await;
+        let full = pool.rescan.full();
         let lowest = |lease: &Lease| {
             let slot = lease.fence.slot;
-            let lowest = by_drive.iter().map(|marks| marks.get(slot)).min().flatten();
+            let lowest = by_drive.lowest(pool, slot);
             // A forced recovery starts a new generation, and may accept drives that lost writes.
             let is_valid = |mark: &SequenceNumber| {
                 mark.epoch.generation() == lease.epoch.generation() && !full.contains(slot)
@@ -64,21 +56,25 @@ impl ScanScope {
             )
         };
         Self {
-            marks: Arc::new(leases.iter().map(lowest).collect()),
-            offline,
+            marks: leases.iter().map(lowest).collect(),
+            voters: Some(by_drive.0.into_keys().collect()),
         }
     }
 
     /// Starts scanning the scope at the index key `position`.
-    pub(super) fn scan(&self, set: &Arc<ErasureSet>, position: Vec<u8>) -> UnionScan {
-        UnionScan::new(set, position)
-            .without(self.offline)
-            .above(Arc::clone(&self.marks))
+    pub(super) fn scan(&self, pool: &Arc<Pool>, position: Vec<u8>) -> UnionScan {
+        let positions = |row: &Row| match &self.voters {
+            Some(voters) => row.select(|state, member| {
+                state == PositionState::Serving && voters.contains(&member.number)
+            }),
+            None => row.occupied(),
+        };
+        UnionScan::of_positions(&pool.part(self.slots()), position, positions).above(&self.marks)
     }
 
-    /// Returns whether the scope leaves out any drive.
-    pub(super) fn omits_drives(&self) -> bool {
-        !self.offline.is_empty()
+    /// Returns the slots of which the scope includes any records.
+    pub(super) fn slots(&self) -> SlotMask {
+        self.marks.iter().map(|(slot, _)| slot).collect()
     }
 
     /// Returns whether the scope includes any records of a slot.
@@ -114,5 +110,40 @@ impl ScanScope {
                 header.kind == RecordKind::Tombstone && header.created_seq.epoch < floor
             });
         is_old_upload.then(|| record_key.parts_prefix_of_upload())
+    }
+}
+
+/// The heal watermarks of the voting drives of a pool, by drive number.
+pub(super) struct VoterWatermarks(BTreeMap<u16, HealWatermarks>);
+
+impl VoterWatermarks {
+    pub(super) async fn fetch(pool: &Pool) -> Self {
+        let table = pool.rows.table();
+        let voters = Vec::from_iter(
+            table
+                .holders()
+                .map(|holder| &holder.member)
+                .filter(|member| member.is_voting()),
+        );
+        let responses = join_all(voters.iter().map(|member| member.heal_watermarks())).await;
+        let online = voters
+            .iter()
+            .zip(responses)
+            .filter(|(_, response)| !matches!(response, Err(drive::Error::Offline(_))));
+        Self(
+            online
+                .map(|(member, response)| (member.number, response.unwrap_or_default()))
+                .collect(),
+        )
+    }
+
+    /// Returns the lowest watermark in a slot's row, or `None` if a drive has none.
+    pub(super) fn lowest(&self, pool: &Pool, slot: Slot) -> Option<SequenceNumber> {
+        let row = pool.rows.row(slot);
+        let serving = row
+            .select(|state, _| state == PositionState::Serving)
+            .iter();
+        let known = serving.filter_map(|position| self.0.get(&row.members[position].number));
+        known.map(|marks| marks.get(slot)).min().flatten()
     }
 }

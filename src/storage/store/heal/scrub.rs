@@ -1,18 +1,16 @@
-//! The scrub of one erasure set, which verifies every shard.
-
-use std::sync::Arc;
+//! The scrub of one partition of a pool, which verifies every shard.
 
 use futures_util::future::BoxFuture;
 
-use crate::heal::pass::{KeyPass, PassPosition, PassStep};
+use crate::heal::pass::{KeyPass, PassKind, PassPosition, PassStep};
 use crate::heal::scan::ScanStats;
 use crate::protocol::heal::HealDepth;
-use crate::set::ErasureSet;
+use crate::set::pool::PoolPart;
 
-/// An incremental scrub of one set. Each key is verified by its current leaseholder, which also
+/// An incremental scrub of one partition. Each key is verified by its current leaseholder, which also
 /// tracks what it cannot repair.
 pub struct Scrub {
-    set: Arc<ErasureSet>,
+    part: PoolPart,
     pass: KeyPass,
     stats: ScanStats,
     is_resumed: bool,
@@ -20,13 +18,13 @@ pub struct Scrub {
 }
 
 impl Scrub {
-    pub(crate) fn new(set: &Arc<ErasureSet>, position: Option<&[u8]>) -> Self {
+    pub(crate) fn new(part: PoolPart, position: Option<&[u8]>) -> Self {
         let position = position.map(PassPosition::decode).unwrap_or_default();
         Self {
-            set: Arc::clone(set),
+            part: part.clone(),
             is_resumed: position.visited().is_some(),
             has_skipped_drive: false,
-            pass: KeyPass::new(set, HealDepth::Shards, position),
+            pass: KeyPass::new(part, PassKind::Scrub, position),
             stats: ScanStats::default(),
         }
     }
@@ -49,19 +47,22 @@ impl Scrub {
     /// Reads a part of the index, or verifies some keys. Returns `false` at the end.
     pub fn step(&mut self) -> BoxFuture<'_, bool> {
         Box::pin(async move {
-            let set = &self.set;
+            let pool = &self.part.pool;
             match self.pass.step().await {
                 PassStep::Reading => {}
                 PassStep::BatchRead(batch) => {
-                    self.has_skipped_drive |= batch.fully_scanned.len() < set.len();
+                    self.has_skipped_drive |= batch
+                        .slots
+                        .values()
+                        .any(|slot| slot.fully_scanned.len() < pool.width());
                 }
                 PassStep::Healed(results) => {
                     for (key, report) in results {
                         self.stats.keys += 1;
-                        self.stats.add_result(set, &key.record_key, &report);
-                        if report.is_err() && !set.leaseholder.holds(key.slot) {
+                        self.stats.add_result(pool, &key.record_key, &report);
+                        if report.is_err() && !pool.leaseholder.holds(key.slot) {
                             // The queue retries until the leaseholder responds.
-                            set.heal_queue
+                            pool.heal_queue
                                 .push(&key.record_key, key.slot, HealDepth::Shards);
                         }
                     }

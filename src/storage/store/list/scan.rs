@@ -1,21 +1,26 @@
-//! Merges ordered index scans from a read quorum of a set, key by key.
+//! Merges ordered index scans from a read quorum of each row, key by key.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use drive::{RecordKey, Scan, ScanPage, ScanRecord, Status};
+use drive::{Drive, RecordKey, Scan, ScanPage, ScanRecord, Status};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use layout::PositionState;
 use quorum::{ListDecision, ProtocolRule, is_rule_disabled};
 use tokio::time::timeout;
+use types::Epoch;
 
 use crate::error::{Cause, Error};
 use crate::list::ListView;
-use crate::set::ErasureSet;
+use crate::record::location::slot_of_record;
+use crate::set::member::Member;
+use crate::set::pool::PoolPart;
+use crate::set::rows::{Row, Table};
 
 /// One drive's scan.
 pub(crate) struct Cursor {
-    pub(crate) drive_index: usize,
+    pub(crate) member: Arc<Member>,
     pub(crate) page: ScanPage,
     /// The index of the next record in the page.
     pub(crate) offset: usize,
@@ -34,15 +39,46 @@ impl Cursor {
             .get(from..usize::try_from(record.record_key.end).ok()?)
     }
 
-    /// Inserts the drive's previous page before the current one. Neither has been consumed.
-    fn prepend(&mut self, previous: ScanPage) -> Result<(), Error> {
-        let shift = u32::try_from(previous.key_bytes.len()).map_err(|_| Error::Damaged)?;
-        for record in &mut self.page.records {
-            record.record_key = record.record_key.start + shift..record.record_key.end + shift;
+    /// Creates a cursor whose first page starts at the index key `start`.
+    pub(crate) fn new(member: &Arc<Member>, start: &[u8]) -> Self {
+        Self {
+            member: Arc::clone(member),
+            page: ScanPage {
+                next: Some(start.to_vec()),
+                ..ScanPage::default()
+            },
+            offset: 0,
         }
-        self.page.key_bytes.splice(0..0, previous.key_bytes);
-        self.page.records.splice(0..0, previous.records);
-        Ok(())
+    }
+
+    /// Adds the drive's next page.
+    pub(crate) fn append(&mut self, mut page: ScanPage) {
+        if self.is_exhausted() {
+            (self.page, self.offset) = (page, 0);
+            return;
+        }
+        let shift = u32::try_from(self.page.key_bytes.len()).unwrap_or(u32::MAX);
+        for record in &mut page.records {
+            record.record_key = record.record_key.start.saturating_add(shift)
+                ..record.record_key.end.saturating_add(shift);
+        }
+        self.page.key_bytes.extend(page.key_bytes);
+        self.page.records.extend(page.records);
+        self.page.next = page.next;
+    }
+
+    /// Returns whether the next key is unknown until another page is fetched.
+    pub(crate) fn needs_page(&self) -> bool {
+        self.is_exhausted() && self.page.next.is_some()
+    }
+
+    /// Returns the page's records of a key, if that is the current one.
+    pub(crate) fn records_of(&self, record_key: &[u8]) -> &[ScanRecord] {
+        let records =
+            (self.record_key() == Some(record_key)).then(|| self.offset..self.group_end());
+        records
+            .and_then(|range| self.page.records.get(range))
+            .unwrap_or_default()
     }
 
     /// Returns whether the page ends inside a key, before some of its records.
@@ -87,25 +123,34 @@ pub(crate) fn end_of_key(record_key: &[u8]) -> Vec<u8> {
     [record_key, &[u8::MAX; RecordKey::SEQ_SUFFIX_LEN + 1]].concat()
 }
 
-/// A cursor index, and the index of the drive that is queried for its next page.
-type PageRequest = (usize, usize);
+/// How often a scan follows a change of the layout before it returns a key.
+const MAX_RESTARTS: usize = 50;
 
 /// The page size, in records, doubles with each refill up to this limit.
 const MAX_GROWN_PAGE_LEN: usize = 1_000;
 
 const NO_READ_QUORUM: Error = Error::Unavailable(Cause::ReadQuorum);
 
-/// The merged scan of one set.
-pub(crate) struct SetScan {
-    pub(crate) set: Arc<ErasureSet>,
-    cursors: Vec<Cursor>,
-    /// The cursors whose drives may have skipped the keys that share a common prefix with the last
-    /// returned key.
-    skipping_cursors: Vec<usize>,
-    spare_drives: Vec<usize>,
-    /// For each drive that was replaced, the index key up to which its former cursor relies on it.
-    replaced_at: BTreeMap<usize, Vec<u8>>,
+/// The merged scan of some slots of a pool. Each key is decided by the drives of its row.
+pub(crate) struct QuorumScan {
+    pub(crate) part: PoolPart,
+    table: Arc<Table>,
+    /// The serving drives of each distinct row, in the order of preference.
+    rows: Vec<Vec<u16>>,
+    /// One cursor for each drive in use. Together they form a read quorum of every row.
+    cursors: BTreeMap<u16, Cursor>,
+    /// The drives that may have skipped the keys that share a common prefix with the last returned key.
+    skipping_drives: Vec<u16>,
+    failed_drives: BTreeSet<u16>,
+    /// Its `start` is the index key before which all keys have been returned.
     scan: Scan,
+}
+
+/// The reason why pages could not be fetched.
+enum FetchError {
+    /// A drive knows this higher membership index.
+    Outdated(Epoch),
+    NoQuorum,
 }
 
 /// A record key and the listing decision for it.
@@ -117,131 +162,120 @@ pub(crate) struct ScanEntry<T> {
     pub(crate) is_long: bool,
 }
 
-impl SetScan {
-    pub(crate) async fn start(set: &Arc<ErasureSet>, scan: Scan) -> Result<Self, Error> {
-        let is_voting = |drive_index: &usize| {
-            let status = set.drives.get(*drive_index).map(|drive| drive.status());
-            matches!(
-                status,
-                Some(Status::Online | Status::ReadOnly | Status::Full)
-            )
-        };
-        // Listings spread over the drives, but the pages of one listing use the same caches.
-        let hash = crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Nvme, &scan.prefix);
-        let first = usize::from(hash.to_le_bytes()[0]) + set.number;
-        let rotated = (first..first + set.len()).map(|index| index % set.len());
-        let mut voters: Vec<usize> = rotated.filter(is_voting).collect();
-        let needed = if is_rule_disabled(ProtocolRule::ListByQuorum) {
-            1
-        } else {
-            set.standard.read_quorum()
-        };
-        if voters.len() < needed {
-            return Err(NO_READ_QUORUM);
-        }
-        set.stragglers.sort_slow_last(&mut voters);
-        let mut spare_drives = voters.split_off(needed);
-        // Spares are popped from the end.
-        spare_drives.reverse();
+impl QuorumScan {
+    pub(crate) async fn start(part: PoolPart, scan: Scan) -> Result<Self, Error> {
         let mut this = Self {
-            set: Arc::clone(set),
-            cursors: Vec::new(),
-            skipping_cursors: Vec::new(),
-            spare_drives,
-            replaced_at: BTreeMap::new(),
+            table: part.pool.rows.table(),
+            part,
+            rows: Vec::new(),
+            cursors: BTreeMap::new(),
+            skipping_drives: Vec::new(),
+            failed_drives: BTreeSet::new(),
             scan,
         };
-        let start = this.scan.start.clone();
-        for drive_index in voters {
-            let page = ScanPage {
-                next: Some(start.clone()),
-                ..ScanPage::default()
-            };
-            this.cursors.push(Cursor {
-                drive_index,
-                page,
-                offset: 0,
-            });
-        }
+        this.load_rows();
         this.refill().await?;
         Ok(this)
     }
 
-    /// Starts a scan for the set's share of a listing page of `scan.max_records` entries.
+    /// Starts a scan for the part's share of a listing page of `scan.max_records` entries, whose keys
+    /// come from `listed_slots` slots.
     ///
-    /// The set has about one in `divisor` keys, but may have every common prefix. `is_grouped`
-    /// returns whether a key belongs to one. A wrong estimate affects only the cost.
+    /// A drive has the keys of its slots, but may have every common prefix. `is_grouped` returns
+    /// whether a key belongs to one. A wrong estimate affects only the cost.
     pub(crate) async fn start_share(
-        set: &Arc<ErasureSet>,
+        part: &PoolPart,
         scan: Scan,
-        divisor: usize,
+        listed_slots: usize,
         is_grouped: impl Fn(&str) -> bool,
     ) -> Result<Self, Error> {
+        let table = part.pool.rows.table();
+        let most_slots = table
+            .holders()
+            .map(|holder| holder.slots.and(part.slots).len())
+            .max();
+        let divisor = (listed_slots / most_slots.unwrap_or(0).max(1)).max(1);
         let page_len = scan.max_records;
         let share = Scan {
             max_records: add_margin(page_len.div_ceil(divisor)).min(page_len),
             ..scan.clone()
         };
-        let mut this = Self::start(set, share).await?;
-        let Some(sample) = this.cursors.first() else {
-            return Ok(this);
-        };
-        let records = &sample.page.records;
-        let entries_covered = |record: &ScanRecord| {
-            if !scan.selector.is_listed(&record.header) {
-                return 0;
-            }
-            let key = sample.key_of(record).and_then(object_key);
-            if key.is_some_and(&is_grouped) {
-                1
-            } else {
-                divisor
-            }
-        };
-        let covered = records.iter().map(entries_covered).sum();
-        // Sets start concurrently, whereas the merge refills them one after another.
-        let missing = estimate_missing(page_len, records.len(), covered);
-        if missing == 0 || this.extend_first_pages(missing).await? {
-            Ok(this)
-        } else {
-            Self::start(set, scan).await
-        }
-    }
-
-    /// Appends up to `count` records to each cursor of a new scan. Returns `false` if a drive was
-    /// replaced meanwhile, which leaves the scan unusable.
-    async fn extend_first_pages(&mut self, count: usize) -> Result<bool, Error> {
-        let mut first_pages = Vec::new();
-        let mut due = Vec::new();
-        for (cursor_index, cursor) in self.cursors.iter_mut().enumerate() {
-            let mut page = std::mem::take(&mut cursor.page);
-            due.extend(page.next.is_some().then_some(cursor_index));
-            cursor.page.next = page.next.take();
-            first_pages.push((cursor.drive_index, page));
-        }
-        self.scan.max_records = count;
-        self.fetch(due).await?;
-        for (cursor, (drive_index, page)) in self.cursors.iter_mut().zip(first_pages) {
-            if cursor.drive_index != drive_index {
-                return Ok(false);
-            }
-            cursor.prepend(page)?;
-        }
-        Ok(true)
-    }
-
-    /// Fetches the next page for every exhausted cursor that has one.
-    async fn refill(&mut self) -> Result<(), Error> {
-        loop {
-            let is_due = |(_, cursor): &(usize, &Cursor)| {
-                cursor.is_exhausted() && cursor.page.next.is_some()
+        let mut this = Self::start(part.clone(), share).await?;
+        let missing_records = |cursor: &Cursor| {
+            let entries_covered = |record: &ScanRecord| {
+                if !scan.selector.is_listed(&record.header) {
+                    return 0;
+                }
+                let key = cursor.key_of(record).and_then(object_key);
+                if key.is_some_and(&is_grouped) {
+                    1
+                } else {
+                    divisor
+                }
             };
-            let due = self.cursors.iter().enumerate().filter(is_due);
-            let due: Vec<usize> = due.map(|(cursor_index, _)| cursor_index).collect();
-            if due.is_empty() {
+            let records = &cursor.page.records;
+            estimate_missing(
+                page_len,
+                records.len(),
+                records.iter().map(entries_covered).sum(),
+            )
+        };
+        // These pages are fetched concurrently, whereas the merge refills cursors one after another.
+        let unfinished = || {
+            this.cursors
+                .values()
+                .filter(|cursor| cursor.page.next.is_some())
+        };
+        if let Some(missing @ 1..) = unfinished().next().map(missing_records) {
+            let due = unfinished().map(|cursor| cursor.member.number).collect();
+            this.scan.max_records = missing;
+            if this.fetch(due).await.is_err() {
+                this.load_rows();
+            }
+        }
+        Ok(this)
+    }
+
+    /// Drops all cursors, and continues with the current layout.
+    fn load_rows(&mut self) {
+        self.table = self.part.pool.rows.table();
+        self.scan.membership = self.table.membership;
+        self.cursors.clear();
+        // Listings spread over the drives, but the pages of one listing use the same caches.
+        let hash = crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Nvme, &self.scan.prefix);
+        let width = self.part.pool.width();
+        let first = (usize::from(hash.to_le_bytes()[0]) + self.part.pool.number) % width;
+        let preferred = |row: &Arc<Row>| {
+            let serving = (first..width)
+                .chain(0..first)
+                .filter(|at| row.state(*at) == PositionState::Serving);
+            serving.map(|at| row.members[at].number).collect()
+        };
+        self.rows = self.table.rows_of(self.part.slots).map(preferred).collect();
+        self.rows.dedup();
+    }
+
+    /// Fetches pages until a read quorum of every row has a next key or has ended.
+    async fn refill(&mut self) -> Result<(), Error> {
+        let mut restarts = 0;
+        loop {
+            let due = self
+                .cursors
+                .iter()
+                .filter(|(_, cursor)| cursor.needs_page());
+            let due = BTreeSet::from_iter(due.map(|(drive, _)| *drive));
+            if due.is_empty() && (!self.cursors.is_empty() || self.rows.is_empty()) {
                 return Ok(());
             }
-            self.fetch(due).await?;
+            if let Err(error) = self.fetch(due).await {
+                restarts += 1;
+                self.cursors.clear();
+                if restarts > MAX_RESTARTS || !self.wait_for_other_rows(error).await {
+                    return Err(NO_READ_QUORUM);
+                }
+                self.load_rows();
+                continue;
+            }
             let page_len = self.scan.max_records;
             self.scan.max_records = page_len
                 .saturating_mul(2)
@@ -250,227 +284,253 @@ impl SetScan {
         }
     }
 
-    /// Fetches a page for each cursor in `due`. If a drive fails or stalls, a spare drive continues
-    /// from the same position.
-    async fn fetch(&mut self, mut due: Vec<usize>) -> Result<(), Error> {
-        let to_request = |cursor_index: &usize| {
-            Some((*cursor_index, self.cursors.get(*cursor_index)?.drive_index))
-        };
-        let mut in_flight: Vec<PageRequest> = due.iter().filter_map(to_request).collect();
-        let mut running: FuturesUnordered<_> = in_flight
-            .iter()
-            .map(|request| self.request_page(*request))
-            .collect();
-        while let Some(first) = due.first().copied() {
-            let response = if self.spare_drives.is_empty() {
-                Ok(running.next().await)
-            } else {
-                timeout(self.set.hedge.delay(), running.next()).await
-            };
-            let cursor_to_retry = match response {
-                Ok(None) => return Err(NO_READ_QUORUM),
-                // Another drive has already supplied this page.
-                Ok(Some((request, _))) if !in_flight.contains(&request) => continue,
-                Ok(Some((request, Ok(page)))) => {
-                    self.accept_page(&mut in_flight, request, page);
-                    due.retain(|cursor_index| *cursor_index != request.0);
+    /// Waits for a change of the layout that is known to be under way. Returns whether there was one.
+    async fn wait_for_other_rows(&self, error: FetchError) -> bool {
+        let rows = &self.part.pool.rows;
+        match error {
+            FetchError::Outdated(membership) => rows.wait_for_membership(membership).await,
+            FetchError::NoQuorum => {
+                let has_changed = |table: &Arc<Table>| !Arc::ptr_eq(table, &self.table);
+                match self
+                    .table
+                    .rows_of(self.part.slots)
+                    .filter_map(|row| row.switch_deadline())
+                    .max()
+                {
+                    Some(deadline) => rows.wait_until(deadline, has_changed).await,
+                    None => has_changed(&rows.table()),
+                }
+            }
+        }
+    }
+
+    /// Fetches a page from each drive in `due`. Further drives join the scan where rows lack a read
+    /// quorum, also because a drive fails or stalls.
+    async fn fetch(&mut self, mut due: BTreeSet<u16>) -> Result<(), FetchError> {
+        let mut stalled = BTreeSet::new();
+        if self.cursors.is_empty() {
+            due.extend(self.add_cursors(&stalled));
+            self.check_quorum(&stalled)?;
+        }
+        let mut running =
+            FuturesUnordered::from_iter(due.iter().filter_map(|drive| self.request_page(*drive)));
+        while !due.is_empty() {
+            match timeout(self.part.pool.hedge.delay(), running.next()).await {
+                Ok(None) => return Err(FetchError::NoQuorum),
+                Ok(Some((_, Err(drive::Error::Fenced { stored })))) => {
+                    return Err(FetchError::Outdated(stored));
+                }
+                Ok(Some((drive, Err(error))))
+                    if !is_rule_disabled(ProtocolRule::NoPartialListing) =>
+                {
+                    due.remove(&drive);
+                    self.failed_drives.insert(drive);
+                    let drive = self
+                        .cursors
+                        .remove(&drive)
+                        .map(|cursor| cursor.member.endpoint());
+                    tracing::warn!(drive, %error, "drive failed during listing");
+                }
+                Ok(Some((drive, page))) => {
+                    due.remove(&drive);
+                    if let Some(cursor) = self.cursors.get_mut(&drive) {
+                        cursor.append(page.unwrap_or_default());
+                        cursor.skip_rest_of_last_key();
+                    }
+                    if !stalled.is_empty() && self.check_quorum(&due).is_ok() {
+                        break;
+                    }
                     continue;
                 }
-                Ok(Some(((cursor_index, drive_index), Err(error)))) => {
-                    let drive = self.set.endpoint(drive_index);
-                    tracing::warn!(drive, %error, "drive failed during listing");
-                    in_flight.retain(|request| *request != (cursor_index, drive_index));
-                    if is_rule_disabled(ProtocolRule::NoPartialListing) {
-                        self.accept_page(
-                            &mut in_flight,
-                            (cursor_index, drive_index),
-                            ScanPage::default(),
-                        );
-                        due.retain(|other| *other != cursor_index);
-                        continue;
-                    }
-                    if in_flight.iter().any(|request| request.0 == cursor_index) {
-                        continue;
-                    }
-                    cursor_index
-                }
-                Err(_) => {
-                    due.rotate_left(1);
-                    first
-                }
-            };
-            let request = match self.take_spare(cursor_to_retry) {
-                Some(spare) => (cursor_to_retry, spare),
-                None if in_flight.iter().any(|request| request.0 == cursor_to_retry) => continue,
-                None => return Err(NO_READ_QUORUM),
-            };
-            in_flight.push(request);
-            running.push(self.request_page(request));
+                // One at a time, because all drives may be equally busy.
+                Err(_) => stalled.extend(due.difference(&stalled).next().copied()),
+            }
+            if self.check_quorum(&due).is_ok() {
+                break;
+            }
+            for drive in self.add_cursors(&(&stalled & &due)) {
+                due.insert(drive);
+                running.extend(self.request_page(drive));
+            }
+            self.check_quorum(&BTreeSet::new())?;
+        }
+        for drive in due {
+            if let Some(overtaken) = self
+                .cursors
+                .remove(&drive)
+                .filter(|_| stalled.contains(&drive))
+            {
+                overtaken.member.mark_slow();
+            }
         }
         Ok(())
     }
 
-    /// Takes a spare drive that can continue a cursor.
-    ///
-    /// A page shows that its drive has no further key before the next page. A replaced drive must
-    /// not serve that range for another cursor, because it would count twice toward the quorum.
-    fn take_spare(&mut self, cursor_index: usize) -> Option<usize> {
-        let start = self.cursors.get(cursor_index)?.page.next.as_ref();
-        let can_continue = |spare: &usize| self.replaced_at.get(spare) <= start;
-        let position = self.spare_drives.iter().rposition(can_continue)?;
-        Some(self.spare_drives.remove(position))
+    /// Returns how many more drives a row needs if the `ignored` ones do not count.
+    fn shortfall(&self, row: &[u16], ignored: &BTreeSet<u16>) -> usize {
+        let needed = if is_rule_disabled(ProtocolRule::ListByQuorum) {
+            1
+        } else {
+            self.part.pool.standard.read_quorum()
+        };
+        let counted = row
+            .iter()
+            .filter(|drive| self.cursors.contains_key(drive) && !ignored.contains(drive));
+        needed.saturating_sub(counted.count())
     }
 
-    /// Requests a cursor's next page from a drive.
+    fn check_quorum(&self, ignored: &BTreeSet<u16>) -> Result<(), FetchError> {
+        let has_quorum = self
+            .rows
+            .iter()
+            .all(|row| self.shortfall(row, ignored) == 0);
+        has_quorum.then_some(()).ok_or(FetchError::NoQuorum)
+    }
+
+    /// Adds cursors so that each row has a read quorum without the `stalled` drives, as far as
+    /// possible. Returns their drives.
+    fn add_cursors(&mut self, stalled: &BTreeSet<u16>) -> Vec<u16> {
+        let mut added = Vec::new();
+        for row in &self.rows {
+            let shortfall @ 1.. = self.shortfall(row, stalled) else {
+                continue;
+            };
+            let unused = row.iter().filter(|drive| {
+                !self.cursors.contains_key(drive) && !self.failed_drives.contains(drive)
+            });
+            let members = unused.map(|drive| &self.table.drives[usize::from(*drive)].member);
+            let mut spares = Vec::from_iter(members.filter(|member| member.is_voting()));
+            spares.sort_by_cached_key(|member| member.slowness.is_slow());
+            for member in spares.into_iter().take(shortfall) {
+                self.cursors
+                    .insert(member.number, Cursor::new(member, &self.scan.start));
+                added.push(member.number);
+            }
+        }
+        added
+    }
+
+    /// Requests the next page of a drive's cursor.
     fn request_page(
         &self,
-        request: PageRequest,
-    ) -> impl Future<Output = (PageRequest, Result<ScanPage, drive::Error>)> + use<> {
-        let next = self
-            .cursors
-            .get(request.0)
-            .and_then(|cursor| cursor.page.next.clone());
+        drive: u16,
+    ) -> Option<impl Future<Output = (u16, Result<ScanPage, drive::Error>)> + use<>> {
+        let cursor = self.cursors.get(&drive)?;
         let scan = Scan {
-            start: next.unwrap_or_default(),
+            start: cursor.page.next.clone()?,
             ..self.scan.clone()
         };
-        let set = Arc::clone(&self.set);
-        async move { (request, scan_voting_drive(&set, request.1, scan).await) }
+        let member = Arc::clone(&cursor.member);
+        Some(async move { (drive, scan_voting_drive(&member, scan).await) })
     }
 
-    /// Installs a cursor's next page. Other drives that were queried for it become spares again.
-    fn accept_page(
-        &mut self,
-        in_flight: &mut Vec<PageRequest>,
-        page_request: PageRequest,
-        page: ScanPage,
-    ) {
-        let (cursor_index, drive_index) = page_request;
-        if let Some(cursor) = self.cursors.get_mut(cursor_index) {
-            if cursor.drive_index != drive_index
-                && let Some(next) = cursor.page.next.take()
-            {
-                self.replaced_at.insert(cursor.drive_index, next);
-            }
-            *cursor = Cursor {
-                drive_index,
-                page,
-                offset: 0,
-            };
-            cursor.skip_rest_of_last_key();
-        }
-        let same = in_flight.extract_if(.., |request| request.0 == cursor_index);
-        let same: Vec<usize> = same.map(|(_, drive_index)| drive_index).collect();
-        let overtaken = same
-            .iter()
-            .copied()
-            .take_while(|other| *other != drive_index);
-        self.set.stragglers.mark_slow(overtaken.collect());
-        let others = same.into_iter().filter(|other| *other != drive_index);
-        self.spare_drives.splice(0..0, others);
-    }
-
-    /// Advances all cursors to the index key `start`.
+    /// Advances the scan to the index key `start`.
     pub(crate) fn seek(&mut self, start: &[u8]) {
-        for cursor in &mut self.cursors {
+        self.scan.start = start.max(&self.scan.start).to_vec();
+        for cursor in self.cursors.values_mut() {
             while cursor
                 .record_key()
                 .is_some_and(|record_key| record_key < start)
             {
                 cursor.offset = cursor.group_end();
             }
-            if cursor.is_exhausted() {
-                let next = cursor.page.next.as_deref();
-                if next.is_some_and(|next| next < start) {
-                    cursor.page.next = Some(start.to_vec());
-                }
+            if cursor.is_exhausted() && cursor.page.next.as_deref().is_some_and(|next| next < start)
+            {
+                cursor.page.next = Some(start.to_vec());
             }
         }
     }
 
-    /// Rescans from `start`, just after the last returned key, on the drives that considered that
-    /// key visible.
+    /// Rescans from just after the last returned key, on the drives that considered it visible.
     ///
-    /// Those drives skipped the rest of its common prefix, which matters if the key turned out to
-    /// be hidden.
-    pub(crate) async fn rewind(&mut self, start: &[u8]) -> Result<(), Error> {
-        let cursors = self.cursors.iter_mut().enumerate();
-        for (_, cursor) in
-            cursors.filter(|(cursor_index, _)| self.skipping_cursors.contains(cursor_index))
-        {
-            cursor.page = ScanPage {
-                next: Some(start.to_vec()),
-                ..ScanPage::default()
-            };
-            cursor.offset = 0;
+    /// Those drives skipped the rest of its common prefix, which matters if the key turned out to be
+    /// hidden.
+    pub(crate) fn rewind(&mut self) {
+        for drive in &self.skipping_drives {
+            if let Some(cursor) = self.cursors.get_mut(drive) {
+                *cursor = Cursor::new(&cursor.member, &self.scan.start);
+            }
         }
-        self.refill().await
     }
 
     /// Returns the next key with its quorum decision (commit rule 7, reads), or `None` at the end.
+    /// Drives also return keys of other slots, whose decision is to omit them.
     pub(crate) async fn next<V: ListView>(&mut self) -> Result<Option<ScanEntry<V::Item>>, Error> {
         self.refill().await?;
         let Some(first) = self
             .cursors
-            .iter()
+            .values()
             .filter_map(Cursor::record_key)
             .min()
             .map(<[u8]>::to_vec)
         else {
             return Ok(None);
         };
-        let key = object_key(&first).ok_or(Error::Damaged)?;
-        let mut responses = Vec::with_capacity(self.set.len());
-        responses.resize_with(self.set.len(), || None);
-        for cursor in &self.cursors {
-            let has_key = cursor.record_key() == Some(first.as_slice());
-            let end = if has_key {
-                cursor.group_end()
-            } else {
-                cursor.offset
-            };
-            let records = cursor
-                .page
-                .records
-                .get(cursor.offset..end)
-                .unwrap_or_default();
-            if let Some(response) = responses.get_mut(cursor.drive_index) {
-                debug_assert!(response.is_none(), "listing counts a drive twice");
-                *response = Some(
-                    records
-                        .iter()
-                        .map(|record| (&record.header, record.committed)),
-                );
-            }
-        }
-        let longest = responses.iter().flatten().map(ExactSizeIterator::len).max();
-        let window = self.scan.selector.window();
-        let is_long = window.is_some_and(|window| window.is_filled_by(longest.unwrap_or(0)));
-        let listing = if is_long {
-            ListDecision::Undecided
-        } else {
-            V::decide(self.set.len(), &responses)
+        let key = object_key(&first).ok_or(Error::Damaged)?.to_owned();
+        let (listing, is_long) = match self.row_of(&first)? {
+            Some(row) => self.decide::<V>(row, &first),
+            None => (ListDecision::Omit, false),
         };
-        drop(responses);
-        self.skipping_cursors.clear();
-        for (cursor_index, cursor) in self.cursors.iter_mut().enumerate() {
-            if cursor.record_key() == Some(first.as_slice()) {
-                // Ignore the commit mark, which may have changed while the drive was scanning.
-                let newest = cursor.page.records.get(cursor.offset);
-                let is_visible =
-                    newest.is_some_and(|record| self.scan.selector.is_listed(&record.header));
-                self.skipping_cursors
-                    .extend(is_visible.then_some(cursor_index));
-                cursor.offset = cursor.group_end();
-            }
+        self.skipping_drives.clear();
+        for (drive, cursor) in &mut self.cursors {
+            let records = cursor.records_of(&first);
+            // Ignore the commit mark, which may have changed while the drive was scanning.
+            let is_visible = records
+                .first()
+                .is_some_and(|newest| self.scan.selector.is_listed(&newest.header));
+            self.skipping_drives.extend(is_visible.then_some(*drive));
+            cursor.offset += records.len();
         }
-        let key = key.to_owned();
+        self.scan.start = end_of_key(&first);
         Ok(Some(ScanEntry {
             record_key: first,
             key,
             listing,
             is_long,
         }))
+    }
+
+    /// Returns the row of a key, or `None` if the scan does not cover its slot.
+    fn row_of(&self, record_key: &[u8]) -> Result<Option<&Row>, Error> {
+        if let [(row, _)] = self.table.rows.as_slice()
+            && self.part.slots.is_all()
+        {
+            return Ok(Some(row));
+        }
+        let slot = slot_of_record(self.part.pool.deployment, record_key).ok_or(Error::Damaged)?;
+        Ok(self
+            .part
+            .slots
+            .contains(slot)
+            .then(|| &**self.table.row(slot)))
+    }
+
+    /// Returns the decision for a key, and whether its history is too long for one.
+    fn decide<V: ListView>(&self, row: &Row, record_key: &[u8]) -> (ListDecision<V::Item>, bool) {
+        let response = |(position, member): (usize, &Arc<Member>)| {
+            let cursor = self
+                .cursors
+                .get(&member.number)
+                .filter(|_| row.state(position) == PositionState::Serving)?;
+            Some(
+                cursor
+                    .records_of(record_key)
+                    .iter()
+                    .map(|record| (&record.header, record.committed)),
+            )
+        };
+        let responses = Vec::from_iter(row.members.iter().enumerate().map(response));
+        let longest = responses.iter().flatten().map(ExactSizeIterator::len).max();
+        if self
+            .scan
+            .selector
+            .window()
+            .is_some_and(|window| window.is_filled_by(longest.unwrap_or(0)))
+        {
+            (ListDecision::Undecided, true)
+        } else {
+            (V::decide(responses.len(), &responses), false)
+        }
     }
 }
 
@@ -480,7 +540,7 @@ fn add_margin(expected: usize) -> usize {
     expected.saturating_add(3 * expected.isqrt() + 1)
 }
 
-/// Estimates how many more records a set must supply for a page of `page_len` entries, if the
+/// Estimates how many more records a drive must supply for a page of `page_len` entries, if the
 /// `fetched` ones span `covered` entries of the merged listing. The total is at most one page.
 fn estimate_missing(page_len: usize, fetched: usize, covered: usize) -> usize {
     if covered >= page_len {
@@ -492,15 +552,10 @@ fn estimate_missing(page_len: usize, fetched: usize, covered: usize) -> usize {
 
 /// Reads a page, and fails unless it counts toward quorum: a drive can be replaced during a listing
 /// (counterexample 5).
-async fn scan_voting_drive(
-    set: &ErasureSet,
-    drive_index: usize,
-    scan: Scan,
-) -> Result<ScanPage, drive::Error> {
-    let drive = set.drives.get(drive_index).ok_or(drive::Error::Missing)?;
-    let role = set.quorum_role(drive_index);
-    let page = drive.scan(scan).await?;
-    if set.counts_toward_quorum(drive_index, role)
+async fn scan_voting_drive(member: &Member, scan: Scan) -> Result<ScanPage, drive::Error> {
+    let was_voting = member.is_voting();
+    let page = member.scan(scan).await?;
+    if was_voting && member.status() != Status::Rebuilding
         || is_rule_disabled(ProtocolRule::ListOnlyVotingDrives)
     {
         Ok(page)

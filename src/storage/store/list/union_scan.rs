@@ -1,29 +1,35 @@
-//! Scans the union of all drives of a set, which also finds keys that only one drive has.
+//! Scans the union of the drives of some slots, which also finds keys that only one drive has.
 
 use std::cmp::Reverse;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use drive::{HealWatermarks, Scan, ScanPage, ScanRecord, VersionSelector, Window};
+use drive::{Drive, HealWatermarks, Scan, ScanRecord, VersionSelector, Window};
 use futures_util::future::join_all;
 use quorum::DriveMask;
-use types::{DataLocation, RecordHeader, RecordKind, SequenceNumber};
+use types::{DataLocation, RecordHeader, RecordKind, SequenceNumber, Slot, SlotMask};
 
 use crate::list::scan::{Cursor, end_of_key};
+use crate::record::location::slot_of_record;
 use crate::set::ErasureSet;
+use crate::set::pool::{Pool, PoolPart};
+use crate::set::rows::{Row, Table};
 
 /// The page size, in records, while a drive's index is intact.
 const PAGE_LEN: usize = 1_000;
+/// With many drives, pages shrink so that they have this many records together.
+const RECORDS_IN_MEMORY_MAX: usize = 64 * PAGE_LEN;
 
-/// Encodes a position in a scan of all sets: `set number (2, big endian) ‖ index key`.
-pub(crate) fn join_position(set: usize, index_key: &[u8]) -> Vec<u8> {
-    let set = u16::try_from(set).unwrap_or(u16::MAX);
-    [&set.to_be_bytes(), index_key].concat()
+/// Encodes a position in a scan of all pools: `pool number (2, big endian) ‖ index key`.
+pub(crate) fn join_position(pool: usize, index_key: &[u8]) -> Vec<u8> {
+    let pool = u16::try_from(pool).unwrap_or(u16::MAX);
+    [&pool.to_be_bytes(), index_key].concat()
 }
 
 /// Reverses [`join_position`]. An empty position is the start.
 pub(crate) fn split_position(position: &[u8]) -> (usize, Vec<u8>) {
-    let (set, index_key) = position.split_first_chunk().unwrap_or((&[0; 2], &[]));
-    (u16::from_be_bytes(*set).into(), index_key.to_vec())
+    let (pool, index_key) = position.split_first_chunk().unwrap_or((&[0; 2], &[]));
+    (u16::from_be_bytes(*pool).into(), index_key.to_vec())
 }
 
 /// The state of one drive's scan.
@@ -37,29 +43,42 @@ enum CursorState {
     Failed,
 }
 
-/// Iterates over all record keys of a set in order, with each drive's records.
+/// The scan of one drive.
+struct DriveScan {
+    cursor: Cursor,
+    state: CursorState,
+    /// Whether a corrupt range was skipped. Keys that only this drive has in it were missed.
+    has_gap: bool,
+    /// The slots that are scanned on it.
+    slots: SlotMask,
+    /// If set, the drive may omit other slots and the records that these watermarks cover.
+    above: Option<Arc<HealWatermarks>>,
+}
+
+/// Iterates over all record keys of some slots in order, with the records of each position.
+///
+/// It uses the rows from when it started. A position that has moved since counts as offline.
 pub(crate) struct UnionScan {
-    set: Arc<ErasureSet>,
-    cursors: Vec<(Cursor, CursorState)>,
+    pool: Arc<Pool>,
+    table: Arc<Table>,
+    drives: BTreeMap<u16, DriveScan>,
     /// All keys before this index key have been returned.
     position: Vec<u8>,
-    /// The drives on which a corrupt range was skipped. Keys that only they have in that range were
-    /// missed.
-    with_gaps: DriveMask,
     /// Only record keys with this prefix are returned.
     prefix: Vec<u8>,
-    /// If set, drives may omit other slots and the records that these watermarks cover.
-    above: Option<Arc<HealWatermarks>>,
-    /// The index of the drive whose disk positions are reported.
-    position_source: usize,
+    /// The drive whose disk positions are reported, if it is in the key's row.
+    position_source: u16,
 }
 
 /// One record key with each drive's records, or with a [`Sample`] of them if its history is long.
 pub(crate) struct KeyReplicas {
     pub(crate) record_key: Vec<u8>,
+    /// `None` if the record key is malformed.
+    pub(crate) slot: Option<Slot>,
     pub(crate) by_drive: Vec<DriveContent>,
     /// The highest disk position of the key's records on the drive that
-    /// [`UnionScan::with_positions_of`] selects, or `u64::MAX` if it has none.
+    /// [`UnionScan::with_positions_of`] selects, or `u64::MAX` if it has none. In a row without that
+    /// drive, the first drive that has a record is used.
     pub(crate) disk_position: u64,
     /// Whether the records of some `created_seq` in a long history are not all deleted.
     has_live_version: bool,
@@ -167,60 +186,76 @@ impl KeyReplicas {
 
 impl UnionScan {
     /// Starts a scan at the index key `position`.
-    pub(crate) fn new(set: &Arc<ErasureSet>, position: Vec<u8>) -> Self {
-        let cursor = |drive_index| {
-            let page = ScanPage {
-                next: Some(position.clone()),
-                ..ScanPage::default()
-            };
-            (
-                Cursor {
-                    drive_index,
-                    page,
-                    offset: 0,
-                },
-                CursorState::Reading(PAGE_LEN),
-            )
-        };
+    pub(crate) fn new(part: &PoolPart, position: Vec<u8>) -> Self {
+        Self::of_positions(part, position, Row::occupied)
+    }
+
+    /// Like [`Self::new`], but treats the positions that `select` does not return as offline.
+    pub(crate) fn of_positions(
+        part: &PoolPart,
+        position: Vec<u8>,
+        select: impl Fn(&Row) -> DriveMask,
+    ) -> Self {
+        let table = part.pool.rows.table();
+        let mut drives = BTreeMap::new();
+        for (row, slots) in &table.rows {
+            let slots = slots.and(part.slots);
+            if slots.is_empty() {
+                continue;
+            }
+            for member in select(row).iter().map(|at| &row.members[at]) {
+                let drive = drives.entry(member.number).or_insert_with(|| DriveScan {
+                    cursor: Cursor::new(member, &position),
+                    state: CursorState::Reading(PAGE_LEN),
+                    has_gap: false,
+                    slots: SlotMask::default(),
+                    above: None,
+                });
+                drive.slots = drive.slots.or(slots);
+            }
+        }
+        for drive in drives.values_mut().filter(|drive| !drive.slots.is_all()) {
+            drive.above = Some(Arc::new(HealWatermarks::covering_nothing(drive.slots)));
+        }
         Self {
-            set: Arc::clone(set),
-            cursors: (0..set.len()).map(cursor).collect(),
+            pool: Arc::clone(&part.pool),
+            table,
+            drives,
             position,
-            with_gaps: DriveMask::NONE,
             prefix: Vec::new(),
-            above: None,
             position_source: 0,
         }
     }
 
-    /// Starts a scan of the record keys with a prefix.
-    pub(crate) fn with_prefix(set: &Arc<ErasureSet>, prefix: Vec<u8>) -> Self {
+    /// Starts a scan of the record keys with a prefix, which all belong to one set.
+    pub(crate) fn with_prefix(set: &ErasureSet, prefix: Vec<u8>) -> Self {
         Self {
             prefix: prefix.clone(),
-            ..Self::new(set, prefix)
+            ..Self::new(&set.into(), prefix)
         }
-    }
-
-    /// Treats some drives as offline.
-    pub(crate) fn without(mut self, drives: DriveMask) -> Self {
-        for (cursor, state) in &mut self.cursors {
-            if drives.contains(cursor.drive_index) {
-                *state = CursorState::Failed;
-            }
-        }
-        self
     }
 
     /// Limits a scan that has not started to the records above `marks`.
-    pub(crate) fn above(mut self, marks: Arc<HealWatermarks>) -> Self {
-        self.above = Some(marks);
+    pub(crate) fn above(mut self, marks: &HealWatermarks) -> Self {
+        for drive in self.drives.values_mut() {
+            let own = marks.iter().filter(|(slot, _)| drive.slots.contains(*slot));
+            drive.above = Some(Arc::new(own.collect()));
+        }
         self
     }
 
     /// Selects the drive for [`KeyReplicas::disk_position`].
-    pub(crate) fn with_positions_of(mut self, drive_index: usize) -> Self {
-        self.position_source = drive_index;
+    pub(crate) fn with_positions_of(mut self, drive: u16) -> Self {
+        self.position_source = drive;
         self
+    }
+
+    /// Returns whether the disk positions of a slot's keys are those of the selected drive.
+    pub(crate) fn has_selected_positions(&self, slot: Slot) -> bool {
+        self.table
+            .row(slot)
+            .position_of(self.position_source)
+            .is_some()
     }
 
     /// Returns the index key at which to resume.
@@ -228,68 +263,99 @@ impl UnionScan {
         &self.position
     }
 
-    /// Returns whether every drive has been scanned without gaps so far.
-    pub(crate) fn is_complete(&self) -> bool {
-        self.fully_scanned_drives().len() == self.cursors.len()
+    /// Returns whether every position of a slot has been scanned without gaps so far.
+    pub(crate) fn is_complete(&self, slot: Slot) -> bool {
+        self.fully_scanned_drives(slot).len() == self.pool.width()
     }
 
-    /// Returns the drives that have not failed so far.
-    pub(crate) fn responsive_drives(&self) -> DriveMask {
-        let is_responsive = |(_, state): &&(Cursor, CursorState)| *state != CursorState::Failed;
-        let responsive = self.cursors.iter().filter(is_responsive);
-        responsive.map(|(cursor, _)| cursor.drive_index).collect()
+    /// Returns the positions of a slot that have not failed so far.
+    pub(crate) fn responsive_drives(&self, slot: Slot) -> DriveMask {
+        self.responsive(slot)
+            .map(|(position, _)| position)
+            .collect()
     }
 
-    /// Returns the drives that have been scanned without gaps so far.
-    pub(crate) fn fully_scanned_drives(&self) -> DriveMask {
-        self.responsive_drives().without(self.with_gaps)
+    /// Returns the positions of a slot that have been scanned without gaps so far.
+    pub(crate) fn fully_scanned_drives(&self, slot: Slot) -> DriveMask {
+        self.responsive(slot)
+            .filter(|(_, drive)| !drive.has_gap)
+            .map(|(position, _)| position)
+            .collect()
+    }
+
+    fn responsive(&self, slot: Slot) -> impl Iterator<Item = (usize, &DriveScan)> {
+        let current = self.pool.rows.row(slot);
+        let members = self.table.row(slot).members.iter().enumerate();
+        members.filter_map(move |(position, member)| {
+            let drive = self.drives.get(&member.number)?;
+            let is_responsive = drive.state != CursorState::Failed
+                && drive.slots.contains(slot)
+                && current.members[position].number == member.number;
+            is_responsive.then_some((position, drive))
+        })
     }
 
     /// Returns the next key, or `None` at the end.
     pub(crate) async fn next(&mut self) -> Option<KeyReplicas> {
-        // A drive with a corrupt range resumes after the last key that other drives returned.
-        for (cursor, state) in &mut self.cursors {
-            if *state == CursorState::Corrupt {
-                cursor.page.next = Some(self.position.clone());
-                *state = CursorState::Reading(1);
+        loop {
+            // A drive with a corrupt range resumes after the last key that other drives returned.
+            for drive in self
+                .drives
+                .values_mut()
+                .filter(|drive| drive.state == CursorState::Corrupt)
+            {
+                drive.cursor.page.next = Some(self.position.clone());
+                drive.state = CursorState::Reading(1);
+            }
+            self.refill().await;
+            let record_key = self
+                .cursors()
+                .filter_map(Cursor::record_key)
+                .min()?
+                .to_vec();
+            let position = end_of_key(&record_key);
+            let slot = slot_of_record(self.pool.deployment, &record_key);
+            let mut owners = self
+                .drives
+                .values()
+                .filter(|drive| slot.is_none_or(|slot| drive.slots.contains(slot)));
+            let is_in_scope = owners.any(|drive| drive.cursor.record_key() == Some(&record_key));
+            let replicas = if self.cursors().any(|cursor| cursor.ends_inside(&record_key)) {
+                self.sample_key(record_key, slot).await
+            } else {
+                self.take_records(record_key, slot, None)
+            };
+            self.position = position;
+            if is_in_scope {
+                return Some(replicas);
             }
         }
-        self.refill().await;
-        let next_keys = self
-            .cursors
-            .iter()
-            .filter_map(|(cursor, _)| cursor.record_key());
-        let record_key = next_keys.min()?.to_vec();
-        let position = end_of_key(&record_key);
-        let mut cursors = self.cursors.iter();
-        let replicas = if cursors.any(|(cursor, _)| cursor.ends_inside(&record_key)) {
-            self.sample_key(record_key).await
-        } else {
-            self.take_records(record_key, None)
-        };
-        self.position = position;
-        Some(replicas)
+    }
+
+    fn cursors(&self) -> impl Iterator<Item = &Cursor> {
+        self.drives.values().map(|drive| &drive.cursor)
     }
 
     /// Compares a key that spans several pages, one `created_seq` at a time. Such a key has no
     /// single disk position.
-    async fn sample_key(&mut self, record_key: Vec<u8>) -> KeyReplicas {
+    async fn sample_key(&mut self, record_key: Vec<u8>, slot: Option<Slot>) -> KeyReplicas {
         let mut sample = Sample::default();
         let mut replicas = KeyReplicas {
             record_key,
-            by_drive: vec![DriveContent::Records(Vec::new()); self.set.len()],
+            slot,
+            by_drive: vec![DriveContent::Records(Vec::new()); self.pool.width()],
             disk_position: u64::MAX,
             has_live_version: false,
             has_inconsistent_version: false,
         };
         loop {
-            let created_seq = |(cursor, _): &(Cursor, CursorState)| {
+            let created_seq = |cursor: &Cursor| {
                 let record = cursor.page.records.get(cursor.offset)?;
                 (cursor.record_key()? == replicas.record_key).then_some(record.header.created_seq)
             };
-            let newest = self.cursors.iter().filter_map(created_seq).max();
+            let newest = self.cursors().filter_map(created_seq).max();
             // After the last records, this still finds the drives that have failed.
-            let version = self.take_records(replicas.record_key.clone(), newest);
+            let version = self.take_records(replicas.record_key.clone(), slot, newest);
             replicas.has_live_version |= !version.all_versions_deleted();
             replicas.has_inconsistent_version |= !version.is_consistent();
             let is_selected = sample.selects(&version);
@@ -310,38 +376,43 @@ impl UnionScan {
     }
 
     /// Consumes the records of a key in the current pages, or only those with one `created_seq`.
-    fn take_records(&mut self, record_key: Vec<u8>, only: Option<SequenceNumber>) -> KeyReplicas {
-        let mut by_drive = vec![DriveContent::Offline; self.set.len()];
+    fn take_records(
+        &mut self,
+        record_key: Vec<u8>,
+        slot: Option<Slot>,
+        only: Option<SequenceNumber>,
+    ) -> KeyReplicas {
+        let count = |records: &[ScanRecord]| {
+            records
+                .iter()
+                .take_while(|record| only.is_none_or(|only| only == record.header.created_seq))
+                .count()
+        };
+        let mut by_drive = vec![DriveContent::Offline; self.pool.width()];
         let mut disk_position = None;
-        for (cursor, state) in &mut self.cursors {
-            let has_key = cursor.record_key() == Some(record_key.as_slice());
-            let rest = cursor.page.records.get(cursor.offset..).unwrap_or_default();
-            let is_taken = |record: &&ScanRecord| {
-                has_key
-                    && rest.first().map(|first| &first.record_key) == Some(&record.record_key)
-                    && only.is_none_or(|only| only == record.header.created_seq)
+        for (position, drive) in slot.into_iter().flat_map(|slot| self.responsive(slot)) {
+            let records = drive.cursor.records_of(&record_key);
+            let records = &records[..count(records)];
+            let highest = records.iter().map(|record| record.disk_position).max();
+            if drive.cursor.member.number == self.position_source {
+                disk_position = highest.or(Some(u64::MAX));
+            } else {
+                disk_position = disk_position.or(highest);
+            }
+            by_drive[position] = if drive.state == CursorState::Corrupt
+                || records.iter().any(|record| record.incomplete)
+            {
+                DriveContent::Unreadable
+            } else {
+                DriveContent::Records(records.iter().map(|record| record.header).collect())
             };
-            let len = rest.iter().take_while(is_taken).count();
-            let content = rest.get(..len).unwrap_or_default();
-            if cursor.drive_index == self.position_source {
-                disk_position = content.iter().map(|record| record.disk_position).max();
-            }
-            if let Some(slot) = by_drive.get_mut(cursor.drive_index) {
-                *slot = match state {
-                    CursorState::Reading(_) if content.iter().any(|record| record.incomplete) => {
-                        DriveContent::Unreadable
-                    }
-                    CursorState::Reading(_) => {
-                        DriveContent::Records(content.iter().map(|record| record.header).collect())
-                    }
-                    CursorState::Corrupt => DriveContent::Unreadable,
-                    CursorState::Failed => DriveContent::Offline,
-                };
-            }
-            cursor.offset += len;
+        }
+        for DriveScan { cursor, .. } in self.drives.values_mut() {
+            cursor.offset += count(cursor.records_of(&record_key));
         }
         KeyReplicas {
             record_key,
+            slot,
             by_drive,
             disk_position: disk_position.unwrap_or(u64::MAX),
             has_live_version: false,
@@ -350,74 +421,67 @@ impl UnionScan {
     }
 
     /// Fetches pages for all exhausted cursors.
-    ///
-    /// On corruption, a drive is retried with single-record pages. If that fails too, it becomes
-    /// [`CursorState::Corrupt`].
     async fn refill(&mut self) {
-        let window = Window::first(self.set.services.history_window_len);
-        loop {
-            let is_due = |(cursor, state): &&mut (Cursor, CursorState)| {
-                let is_reading = matches!(state, CursorState::Reading(_));
-                is_reading && cursor.is_exhausted() && cursor.page.next.is_some()
+        let page_len_max = (RECORDS_IN_MEMORY_MAX / self.drives.len().max(1)).min(PAGE_LEN);
+        let due = self
+            .drives
+            .values_mut()
+            .filter(|drive| drive.cursor.needs_page() && drive.state != CursorState::Failed);
+        join_all(due.map(|drive| drive.refill(&self.pool, &self.prefix, page_len_max))).await;
+    }
+}
+
+impl DriveScan {
+    /// Fetches pages until the cursor has a key, has ended or has failed.
+    ///
+    /// On corruption, the drive is retried with single-record pages. If that fails too, it becomes
+    /// [`CursorState::Corrupt`].
+    async fn refill(&mut self, pool: &Pool, prefix: &[u8], page_len_max: usize) {
+        while let CursorState::Reading(page_len) = self.state
+            && self.cursor.needs_page()
+        {
+            let membership = pool.rows.table().membership;
+            let scan = Scan {
+                start: self.cursor.page.next.clone().unwrap_or_default(),
+                prefix: prefix.to_vec(),
+                delimiter: None,
+                selector: VersionSelector::Headers(Window::first(pool.services.history_window_len)),
+                max_records: page_len.min(page_len_max),
+                membership,
             };
-            let due: Vec<_> = self.cursors.iter_mut().filter(is_due).collect();
-            if due.is_empty() {
-                return;
-            }
-            let fetch = |(cursor, state): &mut (Cursor, CursorState)| {
-                let drive = self.set.drives.get(cursor.drive_index).cloned();
-                let max_records = match state {
-                    CursorState::Reading(page_len) => *page_len,
-                    CursorState::Corrupt | CursorState::Failed => 1,
-                };
-                let scan = Scan {
-                    start: cursor.page.next.clone().unwrap_or_default(),
-                    prefix: self.prefix.clone(),
-                    delimiter: None,
-                    selector: VersionSelector::Headers(window),
-                    max_records,
-                };
-                let above = self.above.clone();
-                async move {
-                    let drive = drive.ok_or(drive::Error::Missing)?;
-                    let page = match above {
-                        Some(marks) => drive.scan_above(scan, marks).await?,
-                        None => drive.scan(scan).await?,
-                    };
+            let member = &self.cursor.member;
+            let page = match self.above.clone() {
+                Some(marks) => member.scan_above(scan, marks),
+                None => member.scan(scan),
+            };
+            self.state = match page.await {
+                Ok(page) => {
+                    self.cursor.append(page);
                     // Grow the page size again after corruption has reduced it.
-                    Ok::<_, drive::Error>((page, (max_records * 2).min(PAGE_LEN)))
+                    CursorState::Reading((page_len * 2).min(PAGE_LEN))
+                }
+                Err(drive::Error::Fenced { stored })
+                    if stored > membership && pool.rows.wait_for_membership(stored).await =>
+                {
+                    continue;
+                }
+                Err(drive::Error::Corrupt(_)) if page_len > 1 => CursorState::Reading(1),
+                Err(drive::Error::Corrupt(reason)) => {
+                    tracing::warn!(
+                        drive = member.endpoint(),
+                        reason,
+                        "heal scan skips a corrupt range of the drive's index"
+                    );
+                    self.has_gap = true;
+                    CursorState::Corrupt
+                }
+                // The server logs offline drives and nodes once, by name.
+                Err(drive::Error::Offline(_)) => CursorState::Failed,
+                Err(error) => {
+                    tracing::warn!(drive = member.endpoint(), %error, "drive failed during heal scan");
+                    CursorState::Failed
                 }
             };
-            let mut due = due;
-            let pages = join_all(due.iter_mut().map(|cursor| fetch(cursor))).await;
-            for ((cursor, state), page) in due.into_iter().zip(pages) {
-                match page {
-                    Ok((page, page_len)) => {
-                        cursor.page = page;
-                        cursor.offset = 0;
-                        *state = CursorState::Reading(page_len);
-                    }
-                    Err(drive::Error::Corrupt(_)) if *state != CursorState::Reading(1) => {
-                        *state = CursorState::Reading(1);
-                    }
-                    Err(drive::Error::Corrupt(reason)) => {
-                        tracing::warn!(
-                            drive = self.set.endpoint(cursor.drive_index),
-                            reason,
-                            "heal scan skips a corrupt range of the drive's index"
-                        );
-                        *state = CursorState::Corrupt;
-                        self.with_gaps.insert(cursor.drive_index);
-                    }
-                    // The server logs offline drives and nodes once, by name.
-                    Err(drive::Error::Offline(_)) => *state = CursorState::Failed,
-                    Err(error) => {
-                        let drive = self.set.endpoint(cursor.drive_index);
-                        tracing::warn!(drive, %error, "drive failed during heal scan");
-                        *state = CursorState::Failed;
-                    }
-                }
-            }
         }
     }
 }

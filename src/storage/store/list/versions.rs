@@ -12,6 +12,7 @@ use crate::list::{KeyLocator, ListRequest, ListStart, ListView, MergeItem, Merge
 use crate::object::history::{Excerpt, merge_versions};
 use crate::record::location::KeyLocation;
 use crate::set::ErasureSet;
+use crate::set::pool::PoolPart;
 
 /// The parameters of a version listing.
 #[derive(Debug, Clone)]
@@ -105,9 +106,9 @@ fn index_after_marker(versions: &[RecordHeader], marker: VersionId, is_local: bo
     }
 }
 
-/// Returns one page of the versions in `sets`.
+/// Returns one page of the versions in `parts`.
 pub(crate) async fn list_versions(
-    sets: &[Arc<ErasureSet>],
+    parts: &[PoolPart],
     locator: &KeyLocator,
     request: &VersionsRequest,
 ) -> Result<VersionsPage, Error> {
@@ -120,7 +121,7 @@ pub(crate) async fn list_versions(
         Some(version) => ListStart::AfterVersion(version),
         None => ListStart::AfterMarker,
     };
-    let mut merge = MergedListing::<AllVersionsView>::start(sets, locator, keys, start).await?;
+    let mut merge = MergedListing::<AllVersionsView>::start(parts, locator, keys, start).await?;
     while let Some(next) = merge.next().await? {
         let (key, versions) = match next {
             MergeItem::Prefix(prefix) => {
@@ -135,7 +136,7 @@ pub(crate) async fn list_versions(
         };
         let from = match request.after_version {
             Some(marker) if keys.after.as_deref() == Some(key.as_str()) => {
-                let is_local = matches!((marker, sets.first()), (VersionId::Versioned(id), Some(set)) if set.leaseholder.may_have_issued(id));
+                let is_local = matches!((marker, parts.first()), (VersionId::Versioned(id), Some(part)) if part.pool.leaseholder.may_have_issued(id));
                 index_after_marker(&versions, marker, is_local)
             }
             _ => 0,
@@ -159,12 +160,12 @@ pub(crate) async fn list_versions(
 /// Returns keys with their versions, newest first. The page ends with the key that brings the
 /// number of versions to the request's limit. A key that exceeds it alone may be incomplete.
 pub(crate) async fn list_histories(
-    sets: &[Arc<ErasureSet>],
+    parts: &[PoolPart],
     locator: &KeyLocator,
     request: &ListRequest,
 ) -> Result<Vec<(String, Vec<RecordHeader>)>, Error> {
     let start = ListStart::AfterMarker;
-    let mut merge = MergedListing::<AllVersionsView>::start(sets, locator, request, start).await?;
+    let mut merge = MergedListing::<AllVersionsView>::start(parts, locator, request, start).await?;
     let mut histories = Vec::new();
     let mut versions = 0;
     while versions < request.max_entries

@@ -18,7 +18,7 @@ use types::{DataId, DataLocation, SequenceNumber, Slot};
 
 use crate::error::{Cause, Error};
 use crate::list::CurrentView;
-use crate::list::scan::SetScan;
+use crate::list::scan::QuorumScan;
 use crate::multipart::completions_of;
 use crate::protocol::heal::HealDepth;
 use crate::record::location::UploadLocation;
@@ -59,6 +59,11 @@ struct FileReferences {
 }
 
 impl FileReferences {
+    /// Returns whether every drive references all files.
+    fn is_consistent(&self) -> bool {
+        self.by_drive.iter().all(|files| *files == self.files)
+    }
+
     /// Returns whether a drive may discard the record of a part.
     ///
     /// A drive treats a file that none of its own records references as an orphan. The object's
@@ -110,8 +115,9 @@ async fn try_clean_up_parts(
         delimiter: None,
         selector: VersionSelector::Latest,
         max_records: SCAN_PAGE_LEN,
+        membership: types::Epoch::default(),
     };
-    let mut scan = SetScan::start(set, scan).await?;
+    let mut scan = QuorumScan::start(set.as_ref().into(), scan).await?;
     let mut record_keys = Vec::new();
     while let Some(entry) = scan.next::<CurrentView>().await? {
         let record_key = RecordKey::from_bytes(&entry.record_key).ok_or(Error::Damaged)?;
@@ -165,6 +171,19 @@ pub(crate) async fn clean_up_orphan_part(
         set.heal_queue.push(&object, slot, HealDepth::Records);
     }
     Ok(cleanup)
+}
+
+/// Returns whether the records of a closed upload's parts may be replaced. Otherwise one of them may
+/// be all that keeps a file of the object on some drive.
+pub(crate) async fn can_replace_parts(
+    set: &Arc<ErasureSet>,
+    upload_loc: &UploadLocation,
+    fence: Fence,
+) -> Result<bool, Error> {
+    let object = &upload_loc.object.record_key;
+    Ok(read_references(set, object, upload_loc.id, fence)
+        .await?
+        .is_consistent())
 }
 
 /// Returns every file that a version of the object since the upload references on any drive.
@@ -224,10 +243,7 @@ async fn wait_for_references(
             }
             None => {
                 let references = read_references(set, object, upload_loc.id, fence).await?;
-                let is_consistent = references
-                    .by_drive
-                    .iter()
-                    .all(|drive_files| *drive_files == references.files);
+                let is_consistent = references.is_consistent();
                 (references, is_consistent)
             }
         };
@@ -261,6 +277,7 @@ async fn fenced_read_all(
         record_key: Arc::clone(record_key),
         selector,
         frames: InlineFrames::Small,
+        membership: types::Epoch::default(),
     };
     let responses = set
         .drives

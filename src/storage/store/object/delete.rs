@@ -87,7 +87,7 @@ impl ErasureSet {
         let after = self.current_after_delete(&guard, loc, delete.version).await;
         let (delete, recovered, confirmed) = self.read_for_delete(loc, &guard, delete).await?;
         let delete = &delete;
-        if read_lease.is_some_and(|read_lease| read_lease != recovered.lease) {
+        if read_lease.is_some_and(|read_lease| read_lease.epoch != recovered.lease.epoch) {
             return Err(LEASE_LOST);
         }
         recovered.check_preconditions(&delete.preconditions)?;
@@ -167,7 +167,7 @@ impl ErasureSet {
         let mut recovered = self.recover_requested(guard, loc, delete.target()).await?;
         let mut confirmed = true;
         let is_foreign = delete.preconditions.foreign_origin().is_some();
-        if is_foreign && recovered.lease != lease {
+        if is_foreign && recovered.lease.epoch != lease.epoch {
             return Err(LEASE_LOST);
         }
         // Only the null version and foreign ones have an ID before their write is acknowledged.

@@ -122,7 +122,7 @@ impl ErasureSet {
         let selector = selector_of_id(foreign.id);
         let recovered =
             recover_key_presuming(self, guard, key, loc.slot, selector, WaitFor::Quorum).await?;
-        if recovered.lease != lease {
+        if recovered.lease.epoch != lease.epoch {
             return Err(LEASE_LOST);
         }
         recovered.require_proof()?;

@@ -159,6 +159,7 @@ impl ErasureSet {
                 record_key: Arc::clone(&loc.record_key),
                 selector,
                 frames,
+                membership: types::Epoch::default(),
             };
             let initial = self.standard.read_quorum().max(self.standard.data());
             let step = |responses: &DriveResponses| match quorum::decide_read(
@@ -305,6 +306,7 @@ impl ErasureSet {
             record_key: Arc::clone(&loc.record_key),
             selector: VersionSelector::Headers(Window::whole()),
             frames: InlineFrames::Small,
+            membership: types::Epoch::default(),
         };
         let drive_indices: Vec<usize> = (0..self.len()).collect();
         let presume = |responses: &DriveResponses| {
@@ -318,7 +320,7 @@ impl ErasureSet {
             .query_drives(&request, &drive_indices, self.len(), presume)
             .await?;
         let decision = quorum::decide_recovery(&responses.votes, quorum::VersionSelector::All);
-        self.presumption_delay.observe(self.has_majority());
+        self.observe_majorities();
         if !matches!(decision, RecoveryDecision::Decided(_))
             && !self.presumption_delay.has_elapsed()
         {

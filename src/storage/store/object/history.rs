@@ -93,6 +93,7 @@ impl ErasureSet {
             record_key: Arc::clone(&loc.record_key),
             selector,
             frames: InlineFrames::Small,
+            membership: types::Epoch::default(),
         };
         let drive_indices: Vec<usize> = (0..self.len()).collect();
         let initial = self.standard.read_quorum();

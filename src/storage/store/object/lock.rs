@@ -110,7 +110,7 @@ impl ErasureSet {
         let null = VersionSelector::Null;
         let recovered =
             recover_key_presuming(self, guard, record_key, loc.slot, null, WaitFor::Quorum).await?;
-        if recovered.lease != lease {
+        if recovered.lease.epoch != lease.epoch {
             return Err(LEASE_LOST);
         }
         let Some(current) = recovered.history.current() else {

@@ -75,7 +75,7 @@ impl ErasureSet {
         if !skip_read {
             let replaced = (change.versioning == Versioning::Off).then_some(VersionId::Null);
             let recovered = self.recover_requested(&guard, loc, replaced).await?;
-            if recovered.lease != lease {
+            if recovered.lease.epoch != lease.epoch {
                 return Err(LEASE_LOST);
             }
             recovered.check_preconditions(change.preconditions)?;

@@ -12,6 +12,7 @@ use crate::protocol::heal::{
     DamageKind, DamagedVersion, DriveCoverage, HealDepth, HealRequest, KeyHealReport, Resolution,
 };
 use crate::protocol::messages::{ExpiryWindow, ForwardedRequest, ForwardedResponse, KeyOp};
+use crate::protocol::parity::ParityLimits;
 use crate::protocol::preconditions::{EtagPattern, Preconditions};
 use crate::protocol::queue::{
     ChangeOrigin, EventContext, ListedQueueEntry, QueueAction, QueueReport, QueueSelection,
@@ -21,7 +22,6 @@ use crate::protocol::write::{
     CompleteParams, DeleteOutput, DeleteParams, MetadataUpdate, NewUpload, Part, PutOutput,
     RetentionChange, Versioning,
 };
-use crate::record::location::SlotMask;
 use crate::record::metadata::{Checksum, Extent, ObjectMetadata};
 use crate::record::receipt::{Receipt, ReceiptState};
 
@@ -49,7 +49,7 @@ pub(crate) fn decode_response(response: ForwardResponse) -> Result<ForwardedResp
 convert_oneof!(ForwardedRequest => pb::ForwardRequest, pb::forward_request::Kind {
     KeyOp { set, record_key, op } => Key(pb::KeyRequest { set, record_key, op }),
     Drain(bucket) => DrainBucket(bucket),
-    RepairQueue(set) => RepairQueue(set),
+    RepairQueue(pool) => RepairQueue(pool),
     ListUnhealedKeys(start) => ListUnhealedKeys(start),
     GetQueueStats => GetQueueStats(Empty {}),
     PurgeQueue(target) => PurgeQueue(target),
@@ -74,6 +74,11 @@ convert_oneof!(KeyOp => pb::KeyOperation, pb::key_operation::Kind {
     FindDamage(depth) => FindDamage(depth),
     ResolveDamage(resolution) => ResolveDamage(resolution),
     Expire(window) => Expire(pb::Expire { window }),
+    ChangeParity { version, limits, is_resumed } =>
+        ChangeParity(pb::ChangeParity { version, limits, is_resumed }),
+});
+convert_struct!(ParityLimits => pb::ParityLimits {
+    standard_min, standard_max, reduced_min, reduced_max,
 });
 convert_struct!(ExpiryWindow => pb::ExpiryWindow { head, versions });
 convert_oneof!(Preconditions => pb::Preconditions, pb::preconditions::Kind {
@@ -160,11 +165,6 @@ convert_struct!(DriveCoverage => pb::DriveCoverage { drive_index, membership, sl
 convert_struct!(HealRequest => pb::HealRequest { depth, membership, is_resumed });
 convert_struct!(DamagedVersion => pb::DamagedVersion { header, kind, previous });
 convert_enum!(DamageKind => pb::DamageKind { Lost, Undecidable });
-convert! {
-    SlotMask, Bytes,
-    |slots| slots.to_bytes().to_vec().into(),
-    |bytes| bytes[..].try_into().ok().map(Self::from_bytes)
-}
 
 convert_oneof!(Error => pb::StoreError, pb::store_error::Kind {
     NoSuchKey => NoSuchKey(Empty {}),
@@ -188,6 +188,7 @@ convert_enum!(Cause => pb::Cause {
     DriveTimeout, ShardUnreadable, ConflictingRecords, RecoveryIncomplete, HealPreempted,
     DamageReportMissing, LeaseholderUnreachable, InvalidResponse, BucketBusy, BucketDeleted,
     StaleClusterState, ChangeNotConfirmed, NoSuchSet, KeyRelocated, RelocationInProgress,
+    ParityChangeDeferred,
     RelocationNeedsAllDrives, PoolNotConfigured, ShuttingDown, OutOfMemory, RandomSourceFailed,
     HashFailed, UnsupportedOperation, RecordTooNew, FormatLevelTooLow, ClockNotConfirmed,
     QueueFull, QueueEntryTooLarge, QueueNotLoaded, TombstoneNotCollected,

@@ -1,9 +1,7 @@
 //! The parameters and results of heal, heal scans and damage resolution.
 
 use quorum::DriveMask;
-use types::{Epoch, RecordHeader, Timestamp};
-
-use crate::record::location::SlotMask;
+use types::{Epoch, RecordHeader, SlotMask, Timestamp};
 
 /// How thoroughly heal checks a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -77,12 +75,12 @@ impl KeyHealReport {
 /// A drive whose rebuild is complete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct VerifiedDrive {
-    /// The index of its set among all sets.
-    pub set: usize,
-    /// Its index in the set.
-    pub drive_index: usize,
-    /// The set's membership index when the rebuild started. The result applies only to drives that
-    /// were admitted by then.
+    /// Its pool.
+    pub pool: u16,
+    /// Its number in the pool's layout.
+    pub drive: u16,
+    /// The highest membership index of its rows when the rebuild started, or zero if it has none. The
+    /// result applies only if the drive was admitted by then.
     pub membership_epoch: Epoch,
 }
 

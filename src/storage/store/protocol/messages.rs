@@ -6,7 +6,8 @@ use bytes::Bytes;
 use drive::{RecordKey, VersionSelector, Window};
 use quorum::DriveMask;
 use types::{
-    BucketId, DataLocation, Etag, RecordHeader, SequenceNumber, StorageClass, Timestamp, VersionId,
+    BucketId, DataLocation, Etag, RecordHeader, SequenceNumber, SlotMask, StorageClass, Timestamp,
+    VersionId,
 };
 
 use crate::encoding::block::EncodedBlock;
@@ -14,6 +15,7 @@ use crate::error::Error;
 use crate::protocol::heal::{
     DamagedVersion, DriveCoverage, HealDepth, HealRequest, KeyHealReport, Resolution,
 };
+use crate::protocol::parity::ParityLimits;
 use crate::protocol::preconditions::Preconditions;
 use crate::protocol::queue::{
     EventContext, QueueAction, QueueReport, QueueSelection, TargetId, TargetStats,
@@ -22,7 +24,6 @@ use crate::protocol::write::{
     CompleteParams, DeleteOutput, DeleteParams, LARGE_INLINE_MAX, MetadataUpdate, NewUpload,
     PutOutput, StagedData, Versioning, WriteParams,
 };
-use crate::record::location::SlotMask;
 use crate::record::metadata::{Extent, ObjectMetadata};
 
 /// A request from the store of another node.
@@ -93,6 +94,13 @@ pub(crate) enum KeyOp {
     ResolveDamage(Box<Resolution>),
     /// Apply the bucket's lifecycle rules to this object or upload.
     Expire(Option<Box<ExpiryWindow>>),
+    /// Re-encode a version whose parity is outside the limits.
+    ChangeParity {
+        version: VersionId,
+        limits: ParityLimits,
+        /// Whether the request asks for the result of a change that is still running.
+        is_resumed: bool,
+    },
 }
 
 /// A version that has no sequence number yet. Its shards are staged on drives or carried inline.
@@ -123,7 +131,7 @@ pub(crate) enum ForwardedResponse {
     Current(Option<RecordHeader>),
     History(Vec<RecordHeader>),
     HealReport(KeyHealReport),
-    /// The heal continues. A resumed request returns its result.
+    /// The heal or parity change continues. A resumed request returns its result.
     HealRunning,
     /// No earlier leaseholder of these slots can commit, and the node has no write to the bucket in
     /// progress.
@@ -153,6 +161,7 @@ impl KeyOp {
                 | Self::Heal(_)
                 | Self::HealDryRun(_)
                 | Self::FindDamage(_)
+                | Self::ChangeParity { .. }
         )
     }
 
@@ -169,7 +178,7 @@ impl KeyOp {
                 true
             }
             Self::Delete(_) | Self::ResolveDamage(_) | Self::Expire(_) => true,
-            Self::FindDamage(_) => false,
+            Self::FindDamage(_) | Self::ChangeParity { .. } => false,
             Self::UpdateMetadata(..) | Self::FindCompletedUpload(..) | Self::AbortUpload(_) => {
                 false
             }

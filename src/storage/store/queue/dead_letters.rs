@@ -131,7 +131,7 @@ impl DurableQueue {
         let place = |id: &QueueEntryId| {
             (
                 id.change.slot,
-                self.sets_of(id).last().map(|set| set.number),
+                self.pools_of(id).last().map(|pool| pool.number),
             )
         };
         ids.sort_by_cached_key(place);
@@ -149,14 +149,14 @@ impl DurableQueue {
         ids: &[QueueEntryId],
     ) -> Option<Vec<QueueEntryId>> {
         let slot = ids.first()?.change.slot;
-        let home = self.sets_of(ids.first()?).last()?;
+        let home = &self.pools_of(ids.first()?).last()?.set(slot);
         let (mut bodies, _) = self.fetch_bodies(ids.to_vec()).await;
         // A repair would remove the copies before they are in the backlog.
-        let _lock = self.lock_set(home).await;
+        let _lock = self.lock_pool(home).await;
         let lease = home.leaseholder.lease(slot).ok()?;
         let mut copies = Vec::new();
         for id in ids {
-            let is_home = Arc::ptr_eq(self.sets_of(id).last()?, home);
+            let is_home = Arc::ptr_eq(self.pools_of(id).last()?, &home.pool);
             if !is_home || !self.is_deliverable(&self.backlog.state.lock(), id) {
                 return None;
             }

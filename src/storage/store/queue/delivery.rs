@@ -83,33 +83,49 @@ impl DurableQueue {
         &self,
         ids: Vec<QueueEntryId>,
     ) -> (BTreeMap<QueueEntryId, Bytes>, BTreeSet<QueueEntryId>) {
-        let mut by_sets: BTreeMap<Vec<usize>, Vec<QueueEntryId>> = BTreeMap::new();
+        // Entries are read together if their slots have the same rows.
+        let rows_of = |id: &QueueEntryId| -> Vec<_> {
+            let rows = self
+                .pools_of(id)
+                .map(|pool| (pool.number, pool.rows.row(id.change.slot)));
+            rows.map(|(pool, row)| {
+                (
+                    pool,
+                    row.fence,
+                    Vec::from_iter(row.members.iter().map(|member| member.number)),
+                )
+            })
+            .collect()
+        };
+        let mut by_rows: BTreeMap<_, Vec<QueueEntryId>> = BTreeMap::new();
         for id in ids {
-            let numbers = self.sets_of(&id).map(|set| set.number).collect();
-            by_sets.entry(numbers).or_default().push(id);
+            by_rows.entry(rows_of(&id)).or_default().push(id);
         }
         let mut bodies = BTreeMap::new();
         let mut lost = BTreeSet::new();
-        for (numbers, ids) in by_sets {
-            // The home set is read last, because an entry may be moving there.
-            let sets: Vec<_> = numbers
-                .iter()
-                .filter_map(|number| self.sets.get(*number))
-                .collect();
-            let mut is_conclusive = !sets.is_empty();
-            for set in &sets {
-                is_conclusive &= read_bodies(set, &ids, &mut bodies).await;
+        for (rows, ids) in by_rows {
+            // The home pool is read last, because an entry may be moving there.
+            let pools = Vec::from_iter(
+                rows.iter()
+                    .filter_map(|(number, ..)| self.pools.get(*number)),
+            );
+            let mut is_conclusive = !pools.is_empty();
+            for pool in &pools {
+                is_conclusive &=
+                    read_bodies(&pool.set(ids[0].change.slot), &ids, &mut bodies).await;
             }
+            is_conclusive &= rows_of(&ids[0]) == rows;
             for id in ids.into_iter().filter(|id| !bodies.contains_key(id)) {
                 // A later leaseholder may have delivered or moved the entry.
-                for set in &sets {
-                    is_conclusive &= match set.leaseholder.lease(id.change.slot) {
-                        Ok(lease) => confirm_fence(set, lease.fence).await.is_ok(),
+                for pool in &pools {
+                    is_conclusive &= match pool.leaseholder.lease(id.change.slot) {
+                        Ok(lease) => confirm_fence(&pool.set(id.change.slot), lease.fence)
+                            .await
+                            .is_ok(),
                         Err(_) => false,
                     };
                 }
-                let is_same_sets = self.sets_of(&id).map(|set| set.number).eq(numbers.clone());
-                lost.extend((is_conclusive && is_same_sets).then_some(id));
+                lost.extend((is_conclusive && rows_of(&id) == rows).then_some(id));
             }
         }
         (bodies, lost)
@@ -272,8 +288,8 @@ impl Delivery {
         let outcome = self.outcomes.get(index)?;
         let target = self.queue.backlog.describe(self.target);
         let record_key = entry.body.as_ref().and_then(decode_body);
-        let set = self.queue.sets.first()?;
-        let object = record_key.map(|(record_key, _)| set.object_name(&record_key));
+        let pool = self.queue.pools.first()?;
+        let object = record_key.map(|(record_key, _)| pool.object_name(&record_key));
         let error = failure_reason(outcome.as_ref());
         match outcome {
             Some(DeliveryOutcome::Rejected(_)) => {

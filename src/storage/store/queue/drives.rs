@@ -1,25 +1,30 @@
-//! Scans, reads and writes queue entries on the drives of a set.
+//! Scans, reads and writes queue entries on the drives.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drive::{Fence, QueueEntryId, QueuePage, QueueRead, QueueScan, QueueWrite};
+use drive::{Drive, Fence, QueueEntryId, QueuePage, QueueRead, QueueScan, QueueWrite, Status};
 use futures_util::StreamExt;
 use futures_util::future::join_all;
 use futures_util::stream::FuturesUnordered;
+use layout::PositionState;
 use quorum::{DriveMask, ProtocolRule, is_rule_disabled};
 use tokio::time::timeout;
 use types::Slot;
 
 use crate::set::ErasureSet;
 use crate::set::leaseholder::Lease;
+use crate::set::pool::Pool;
+use crate::set::rows::Table;
 
 /// The number of IDs per page of a scan.
-const PAGE_LEN: usize = 4096;
+pub(crate) const PAGE_LEN: usize = 4096;
+/// The maximum number of removals in one request.
+pub(crate) const REMOVALS_PER_REQUEST: usize = 4096;
 /// The number of bodies per request, so that a message of the largest ones stays below 4 MiB.
-pub(super) const BODIES_PER_REQUEST: usize = 32;
+pub(crate) const BODIES_PER_REQUEST: usize = 32;
 /// How long a drive may take before the others are used without it.
 pub(super) const DRIVE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -33,90 +38,162 @@ pub(super) struct Copies {
 }
 
 /// The result of a fenced scan of a read quorum or more.
-#[derive(Default)]
 pub(super) struct QueueListing {
     pub(super) entries: BTreeMap<QueueEntryId, Copies>,
-    /// The leases whose fence no drive rejected.
+    /// The leases that have a read quorum, and whose fence no drive rejected.
     pub(super) leases: Vec<Lease>,
-    /// The drives that were scanned to the end.
-    pub(super) scanned: DriveMask,
-    /// Those of them that count toward the read quorum.
-    voters: DriveMask,
+    table: Arc<Table>,
+    /// The drives that were scanned to the end, and whether each was voting throughout.
+    scanned: BTreeMap<u16, bool>,
 }
 
 impl QueueListing {
+    /// Returns the positions of a slot that were scanned to the end.
+    pub(super) fn scanned(&self, slot: Slot) -> DriveMask {
+        let row = self.table.row(slot);
+        row.select(|_, member| self.scanned.contains_key(&member.number))
+            .intersection(row.occupied())
+    }
+
+    /// Returns those of them that count toward the read quorum.
+    fn voters(&self, slot: Slot) -> DriveMask {
+        self.table.row(slot).select(|state, member| {
+            state == PositionState::Serving && self.scanned.get(&member.number) == Some(&true)
+        })
+    }
+
     /// Returns whether an entry may be on a majority of drives. If not, it was either never
     /// acknowledged, or its removal has begun.
     pub(super) fn may_be_pending(&self, set: &ErasureSet, copies: Copies) -> bool {
         if is_rule_disabled(ProtocolRule::QueueDropNeedsProof) {
             return copies.drives.len() >= set.standard.write_quorum_min();
         }
-        self.voters.without(copies.drives).len() < set.standard.read_quorum()
+        self.voters(set.slot).without(copies.drives).len() < set.standard.read_quorum()
     }
 
-    fn add_page(&mut self, drive_index: usize, page: &QueuePage) {
+    fn add_page(&mut self, drive: u16, page: &QueuePage) {
         for (id, is_marked) in &page.entries {
-            let copies = self.entries.entry(*id).or_default();
-            copies.drives.insert(drive_index);
-            copies.is_marked |= is_marked;
+            if let Some(position) = self.table.row(id.change.slot).position_of(drive) {
+                let copies = self.entries.entry(*id).or_default();
+                copies.drives.insert(position);
+                copies.is_marked |= is_marked;
+            }
         }
     }
 }
 
 /// Raises the fences of `leases`, which must be in slot order, and lists the entries of their
-/// slots. Once a read quorum is complete, waits at most `limit` for each further page. Returns
-/// `None` without a read quorum.
+/// slots. Once each has a read quorum, waits at most `limit` for each further page.
 pub(super) async fn list_entries(
-    set: &ErasureSet,
+    pool: &Pool,
     mut leases: Vec<Lease>,
     limit: Duration,
-) -> Option<QueueListing> {
-    let fences: Arc<[Fence]> = leases.iter().map(|lease| lease.fence).collect();
-    let request = |drive_index: usize, start| {
-        let page = set.drives.get(drive_index)?.scan_queue(QueueScan {
+) -> QueueListing {
+    let table = pool.rows.table();
+    let mut fences = BTreeMap::<u16, Vec<Fence>>::new();
+    let occupied = Vec::from_iter(table.rows.iter().map(|(row, _)| row.occupied()));
+    for Lease { fence, .. } in &leases {
+        let members = &table.row(fence.slot).members;
+        for position in occupied[table.row_index(fence.slot)].iter() {
+            fences
+                .entry(members[position].number)
+                .or_default()
+                .push(*fence);
+        }
+    }
+    let request = |drive: u16, was_voting: bool, fences: Arc<[Fence]>, start| {
+        let member = pool.member(drive);
+        let was_voting = was_voting && member.is_voting();
+        let page = member.scan_queue(QueueScan {
             fences: Arc::clone(&fences),
             start,
             max_entries: PAGE_LEN,
         });
-        Some(async move { (drive_index, page.await) })
+        async move {
+            let page = page.await;
+            (
+                drive,
+                was_voting && member.status() != Status::Rebuilding,
+                fences,
+                page,
+            )
+        }
     };
-    let roles: Vec<_> = (0..set.len()).map(|index| set.quorum_role(index)).collect();
     let first = QueueEntryId::first_of_key(Slot::new(0), 0);
-    let mut pages: FuturesUnordered<_> = (0..set.len())
-        .filter_map(|index| request(index, first))
-        .collect();
-    let mut listing = QueueListing::default();
+    let mut pages = FuturesUnordered::from_iter(
+        fences
+            .into_iter()
+            .map(|(drive, fences)| request(drive, true, fences.into(), first)),
+    );
+    let mut listing = QueueListing {
+        entries: BTreeMap::new(),
+        leases: Vec::new(),
+        table,
+        scanned: BTreeMap::new(),
+    };
+    let has_quorum = |listing: &QueueListing, lease: &Lease| {
+        listing.voters(lease.fence.slot).len() >= pool.standard.read_quorum()
+    };
+    let mut waiting = leases.clone();
     let mut fenced = BTreeSet::new();
-    let has_quorum = |listing: &QueueListing| listing.voters.len() >= set.standard.read_quorum();
     loop {
-        let next = if has_quorum(&listing) {
+        let next = if waiting.is_empty() {
             timeout(limit, pages.next()).await.ok().flatten()
         } else {
             pages.next().await
         };
-        let Some((drive_index, page)) = next else {
+        let Some((drive, is_voting, fences, page)) = next else {
             break;
         };
         let Ok(page) = page else { continue };
-        listing.add_page(drive_index, &page);
+        listing.add_page(drive, &page);
         fenced.extend(page.fenced);
         if let Some(start) = page.next {
-            pages.extend(request(drive_index, start));
+            pages.push(request(drive, is_voting, fences, start));
             continue;
         }
-        listing.scanned.insert(drive_index);
-        if set.counts_toward_quorum(drive_index, *roles.get(drive_index)?) {
-            listing.voters.insert(drive_index);
-        }
+        listing.scanned.insert(drive, is_voting);
+        while waiting
+            .pop_if(|lease| has_quorum(&listing, lease))
+            .is_some()
+        {}
     }
     if !fenced.is_empty() {
-        set.services.transport.catch_up().await;
+        pool.services.transport.catch_up().await;
     }
     for lease in leases.extract_if(.., |lease| fenced.contains(&lease.fence.slot)) {
-        set.leaseholder.handle_fenced(lease);
+        pool.leaseholder.handle_fenced(lease);
     }
+    leases.retain(|lease| waiting.is_empty() || has_quorum(&listing, lease));
     listing.leases = leases;
-    has_quorum(&listing).then_some(listing)
+    listing
+}
+
+/// Removes entries from the drives of their slots. Returns whether all online drives have done so.
+pub(super) async fn remove_entries(pool: &Pool, ids: Vec<QueueEntryId>) -> bool {
+    let table = pool.rows.table();
+    let mut by_drive = BTreeMap::<u16, Vec<QueueEntryId>>::new();
+    for id in ids {
+        for member in table.row(id.change.slot).members.iter() {
+            by_drive.entry(member.number).or_default().push(id);
+        }
+    }
+    let remove = |(drive, ids): (u16, Vec<QueueEntryId>)| async move {
+        let member = pool.member(drive);
+        for ids in ids.chunks(REMOVALS_PER_REQUEST) {
+            let write = member.write_queue(QueueWrite {
+                remove: ids.to_vec(),
+                ..QueueWrite::default()
+            });
+            if timeout(DRIVE_TIMEOUT, write).await != Ok(Ok(())) {
+                return member.is_offline();
+            }
+        }
+        true
+    };
+    !join_all(by_drive.into_iter().map(remove))
+        .await
+        .contains(&false)
 }
 
 /// Adds the missing bodies of the entries `ids` to `bodies`, querying the drives in turn. Returns
@@ -138,7 +215,11 @@ pub(super) async fn read_bodies(
             };
             let role = set.quorum_role(drive_index);
             let target = ids.first().map(|id| id.target);
-            let read = drive.read_queue(QueueRead { changes, target });
+            let read = drive.read_queue(QueueRead {
+                changes,
+                target,
+                membership: types::Epoch::default(),
+            });
             if let Ok(Ok(entries)) = timeout(DRIVE_TIMEOUT, read).await {
                 bodies.extend(entries.into_iter().map(|entry| (entry.id, entry.body)));
                 votes += usize::from(set.counts_toward_quorum(drive_index, role));

@@ -5,13 +5,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use drive::QueueEntryId;
 use tokio::time::Instant;
-use types::Slot;
+use types::{Slot, SlotMask};
 
 use crate::protocol::queue::{
     ListedQueueEntry, QueueAction, QueueReport, QueueSelection, TargetId,
 };
 use crate::queue::DurableQueue;
-use crate::record::location::SlotMask;
 use crate::set::backlog::decode_body;
 
 /// After this time, a request starts no further slot. The caller sends another for the rest.
@@ -33,7 +32,7 @@ impl DurableQueue {
         for (slot, epoch) in leases.into_iter().filter(|(slot, _)| slots.contains(*slot)) {
             let listed = report.listed.len();
             let result = self.manage_slot(action, selection, slot, &mut report).await;
-            let is_held = self.sets.iter().any(|set| set.leaseholder.holds(slot));
+            let is_held = self.pools.iter().any(|pool| pool.leaseholder.holds(slot));
             if result.is_some() && is_held && self.backlog.state.lock().is_current(slot, epoch) {
                 finished.push(slot);
             } else {

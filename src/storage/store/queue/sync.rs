@@ -11,25 +11,24 @@ use futures_util::{StreamExt, stream};
 use quorum::{DriveMask, ProtocolRule, is_rule_disabled};
 use tokio::sync::MutexGuard;
 use tokio::time::{sleep, timeout};
-use types::Slot;
+use types::{Slot, SlotMask};
 
 use crate::commit::recovery::{WaitFor, recover_key_presuming};
 use crate::queue::DurableQueue;
 use crate::queue::drives::{
-    BODIES_PER_REQUEST, DRIVE_TIMEOUT, QueueListing, list_entries, read_bodies, write_entries,
+    BODIES_PER_REQUEST, DRIVE_TIMEOUT, QueueListing, list_entries, read_bodies, remove_entries,
+    write_entries,
 };
-use crate::record::location::SlotMask;
 use crate::set::ErasureSet;
 use crate::set::backlog::decode_body;
 use crate::set::backlog::target::in_slot;
 use crate::set::leaseholder::Lease;
+use crate::set::pool::Pool;
 
 /// How often delivered entries are removed from the drives, and new leases are loaded.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The delay before a load that failed is repeated.
 const LOAD_RETRY_DELAY: Duration = Duration::from_millis(800);
-/// The maximum number of removals in one request.
-const REMOVALS_PER_REQUEST: usize = 4096;
 /// How many slots are loaded or repaired concurrently.
 const SLOT_CONCURRENCY: usize = 16;
 /// How long a repair waits for a drive or for the commits in flight. A failed repair can cost a
@@ -40,80 +39,80 @@ const COMMIT_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The result of [`DurableQueue::repair`].
 pub(crate) struct RepairReport {
-    /// The drives that have all pending entries, apart from those of `unfinished` slots.
-    pub(crate) complete_drives: DriveMask,
-    /// The slots that need another repair.
-    pub(crate) unfinished: SlotMask,
+    /// For each slot that has a queue in the pool, the positions that may lack pending entries.
+    lacking: BTreeMap<Slot, DriveMask>,
+    width: usize,
     /// The slots of which no drive had an entry. Empty unless all drives responded.
     pub(crate) empty: SlotMask,
 }
 
+impl RepairReport {
+    /// Returns the positions that have all pending entries of a slot.
+    pub(crate) fn complete_drives(&self, slot: Slot) -> DriveMask {
+        DriveMask::all(self.width).without(self.lacking.get(&slot).copied().unwrap_or_default())
+    }
+}
+
 impl DurableQueue {
     /// Loads the slots that this process is granted, and removes delivered entries. Runs forever.
-    pub(super) async fn maintain_set(&self, set: &Arc<ErasureSet>) {
+    pub(super) async fn maintain_pool(&self, pool: &Arc<Pool>) {
         let mut loaded_grants = 0;
         loop {
             let grants = self.backlog.grants.load(Ordering::Acquire);
-            if grants != loaded_grants && set.uses_queue() {
-                if self.load(set).await {
+            if grants != loaded_grants && pool.uses_queue() {
+                if self.load(pool).await {
                     loaded_grants = grants;
                 } else {
                     sleep(LOAD_RETRY_DELAY).await;
                 }
             }
             sleep(POLL_INTERVAL).await;
-            self.flush_set(set).await;
+            self.flush_pool(pool).await;
         }
     }
 
-    pub(super) async fn lock_set(&self, set: &ErasureSet) -> Option<MutexGuard<'_, ()>> {
-        Some(self.set_locks.get(set.number)?.lock().await)
+    pub(super) async fn lock_pool(&self, pool: &Pool) -> Option<MutexGuard<'_, ()>> {
+        Some(self.pool_locks.get(pool.number)?.lock().await)
     }
 
-    /// Sends the pending removals to the drives of a set.
-    pub(super) async fn flush_set(&self, set: &ErasureSet) {
-        let _lock = self.lock_set(set).await;
-        let ids = self.backlog.state.lock().removals.remove(&set.number);
+    /// Sends the pending removals to the drives of a pool.
+    pub(super) async fn flush_pool(&self, pool: &Pool) {
+        let _lock = self.lock_pool(pool).await;
+        let ids = self.backlog.state.lock().removals.remove(&pool.number);
         let ids: Vec<_> = ids.into_iter().flatten().collect();
-        let mut drives = DriveMask::all(set.len());
-        for ids in ids.chunks(REMOVALS_PER_REQUEST) {
-            let write = QueueWrite {
-                remove: ids.to_vec(),
-                ..QueueWrite::default()
-            };
-            drives = write_entries(set, drives, write, DRIVE_TIMEOUT).await;
-        }
+
         // The next repair removes what remains. The return of an offline drive triggers one anyway.
-        if (0..set.len()).any(|index| !drives.contains(index) && !set.is_offline(index)) {
-            set.heal_queue.request_scan();
+        if !remove_entries(pool, ids).await {
+            pool.heal_queue.request_scan();
         }
     }
 
     /// Loads the held slots that are not loaded yet. Returns whether none remain.
-    async fn load(&self, set: &Arc<ErasureSet>) -> bool {
-        let _lock = self.lock_set(set).await;
-        let mut leases = set.leaseholder.leases();
-        leases.retain(|lease| self.needs_load(set, lease));
+    async fn load(&self, pool: &Arc<Pool>) -> bool {
+        let _lock = self.lock_pool(pool).await;
+        let mut leases = pool.leaseholder.leases();
+        leases.retain(|lease| self.needs_load(pool, lease));
         let count = leases.len();
         if count == 0 {
             return true;
         }
-        let Some(listing) = list_entries(set, leases, DRIVE_TIMEOUT).await else {
-            return false;
-        };
-        self.load_listed(set, &listing).await;
+        let listing = list_entries(pool, leases, DRIVE_TIMEOUT).await;
+        self.load_listed(pool, &listing).await;
         listing.leases.len() == count
     }
 
-    fn needs_load(&self, set: &ErasureSet, lease: &Lease) -> bool {
+    fn needs_load(&self, pool: &Pool, lease: &Lease) -> bool {
         let slot = lease.fence.slot;
-        self.stores_slot(set, slot) && !self.backlog.state.lock().is_loaded(slot, set.number)
+        self.stores_slot(pool, slot) && !self.backlog.state.lock().is_loaded(slot, pool.number)
     }
 
-    async fn load_listed(&self, set: &Arc<ErasureSet>, listing: &QueueListing) {
+    async fn load_listed(&self, pool: &Arc<Pool>, listing: &QueueListing) {
         let mut leases = listing.leases.clone();
-        leases.retain(|lease| self.needs_load(set, lease));
-        let load = |lease| self.load_slot(set, lease, listing);
+        leases.retain(|lease| self.needs_load(pool, lease));
+        let load = |lease: Lease| async move {
+            self.load_slot(&pool.set(lease.fence.slot), lease, listing)
+                .await
+        };
         stream::iter(leases)
             .for_each_concurrent(SLOT_CONCURRENCY, load)
             .await;
@@ -146,46 +145,45 @@ impl DurableQueue {
         self.backlog.wake.notify_one();
     }
 
-    /// Brings the drives of a set in line with the backlog, for the slots of `leases`.
+    /// Brings the drives of a pool in line with the backlog, for the slots of `leases`.
     ///
     /// Pending entries are copied to the drives that lack them, or moved if their slot is relocating
     /// to another pool. All other entries are removed.
-    pub(crate) async fn repair(&self, set: &Arc<ErasureSet>, leases: &[Lease]) -> RepairReport {
-        let all = DriveMask::all(set.len());
+    pub(crate) async fn repair(&self, pool: &Arc<Pool>, leases: &[Lease]) -> RepairReport {
+        let all = DriveMask::all(pool.width());
         let mut report = RepairReport {
-            complete_drives: all,
-            unfinished: SlotMask::default(),
+            lacking: BTreeMap::new(),
+            width: pool.width(),
             empty: SlotMask::all(),
         };
         let mut leases = leases.to_vec();
-        leases.retain(|lease| self.stores_slot(set, lease.fence.slot));
-        if leases.is_empty() || !set.uses_queue() {
+        leases.retain(|lease| self.stores_slot(pool, lease.fence.slot));
+        if leases.is_empty() || !pool.uses_queue() {
             return report;
         }
-        report.unfinished = leases.iter().map(|lease| lease.fence.slot).collect();
+        report.lacking = leases.iter().map(|lease| (lease.fence.slot, all)).collect();
         report.empty = SlotMask::default();
-        let lock = self.lock_set(set).await;
-        let Some(listing) = list_entries(set, leases, REPAIR_TIMEOUT).await else {
-            return report;
-        };
-        self.load_listed(set, &listing).await;
+        let lock = self.lock_pool(pool).await;
+        let listing = list_entries(pool, leases, REPAIR_TIMEOUT).await;
+        self.load_listed(pool, &listing).await;
         let listing = &listing;
         let repair = |lease: Lease| async move {
-            let result = self.repair_slot(set, lease, listing).await;
+            let result = self
+                .repair_slot(&pool.set(lease.fence.slot), lease, listing)
+                .await;
             result.map(|failed| (lease.fence.slot, failed))
         };
         let results = stream::iter(listing.leases.clone()).map(repair);
         let results: Vec<_> = results.buffer_unordered(SLOT_CONCURRENCY).collect().await;
-        let failed = results.iter().flatten().map(|(_, failed)| *failed);
-        report.complete_drives = failed.fold(listing.scanned, DriveMask::without);
-        let finished = results.iter().flatten().map(|(slot, _)| *slot);
-        let is_empty = |slot: &Slot| in_slot(&listing.entries, *slot).next().is_none();
-        if listing.scanned == all {
-            report.empty = finished.clone().filter(is_empty).collect();
+        for (slot, failed) in results.into_iter().flatten() {
+            let unscanned = all.without(listing.scanned(slot));
+            report.lacking.insert(slot, unscanned.union(failed));
+            if unscanned.is_empty() && in_slot(&listing.entries, slot).next().is_none() {
+                report.empty.insert(slot);
+            }
         }
-        report.unfinished = report.unfinished.without(finished.collect());
         drop(lock);
-        self.flush_set(set).await;
+        self.flush_pool(pool).await;
         report
     }
 
@@ -215,8 +213,8 @@ impl DurableQueue {
         let mut lacking = DriveMask::NONE;
         for (id, copies) in listed() {
             if self.backlog.state.lock().is_pending(id) {
-                let missing = listing.scanned.without(copies.drives);
-                if !Arc::ptr_eq(self.sets_of(id).last()?, set) {
+                let missing = listing.scanned(set.slot).without(copies.drives);
+                if !Arc::ptr_eq(self.pools_of(id).last()?, &set.pool) {
                     outgoing.push(*id);
                 } else if !missing.is_empty() {
                     incomplete.push(*id);
@@ -225,7 +223,7 @@ impl DurableQueue {
             } else if copies.is_marked
                 || id.change.seq.epoch == lease.epoch
                 // The entry stays for as long as a recovery read could complete its record.
-                || listing.scanned.len() == set.len() && decide_record(set, *id).await
+                || listing.scanned(set.slot).len() == set.len() && decide_record(set, *id).await
             {
                 self.remove_if_obsolete(set, lease, *id);
             }
@@ -265,14 +263,15 @@ impl DurableQueue {
     ) -> Option<()> {
         let mut by_home: BTreeMap<usize, Vec<QueueEntryId>> = BTreeMap::new();
         for id in ids {
-            let home = self.sets_of(&id).last()?;
+            let home = self.pools_of(&id).last()?;
             by_home.entry(home.number).or_default().push(id);
         }
         for (home, ids) in by_home {
             let home = self
-                .sets
+                .pools
                 .get(home)
                 .filter(|home| home.number != source.number)?;
+            let home = &home.set(source.slot);
             let home_lease = home.leaseholder.lease(lease.fence.slot).ok();
             let home_lease = home_lease.filter(|held| held.epoch == lease.epoch)?;
             for ids in ids.chunks(BODIES_PER_REQUEST) {

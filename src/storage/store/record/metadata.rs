@@ -718,7 +718,7 @@ mod tests {
             },
             ..ObjectMetadata::default()
         };
-        let bytes = [8, 0x8b, 10, 0, 0, 0, 1, 2, 2, 1, 0, 0, 0, 0, 0, 0];
+        let bytes = [9, 0x8b, 10, 0, 0, 0, 1, 2, 2, 1, 0, 0, 0, 0, 0, 0];
         assert_eq!(metadata.encode(), bytes[..]);
         assert_eq!(ObjectMetadata::decode(&bytes), Ok(metadata));
     }
@@ -729,7 +729,7 @@ mod tests {
             is_public: true,
             ..ObjectMetadata::default()
         };
-        let bytes = [8, 20, 0, 0, 0, 0];
+        let bytes = [9, 20, 0, 0, 0, 0];
         assert_eq!(metadata.encode(), bytes[..]);
         assert_eq!(ObjectMetadata::decode(&bytes), Ok(metadata));
     }
@@ -747,7 +747,7 @@ mod tests {
             ..ObjectMetadata::default()
         };
         let stored =
-            b"\x08\x1e\x1a\0\0\0\x01\0\0\0\0\0\0\0\x02\x03\0\0\0\x04\0\0\0\0\0\0\0\x01\0\0\0v";
+            b"\x09\x1e\x1a\0\0\0\x01\0\0\0\0\0\0\0\x02\x03\0\0\0\x04\0\0\0\0\0\0\0\x01\0\0\0v";
         assert_eq!(*metadata.encode(), *stored);
         assert_eq!(ObjectMetadata::decode(stored), Ok(metadata));
     }
@@ -765,7 +765,7 @@ mod tests {
         };
         let times = [[0; 8], [2, 1, 0, 0, 0, 0, 0, 0], [0; 8]];
         let sections: [&[u8]; 4] = [
-            &[8, 12, 24, 0, 0, 0],
+            &[9, 12, 24, 0, 0, 0],
             times.as_flattened(),
             &[0x8d, 17, 0, 0, 0, 2],
             &[9; 16],
@@ -822,7 +822,7 @@ mod tests {
 
     #[test]
     fn higher_level_or_must_understand_section_is_too_new() {
-        for bytes in [&[FormatLevel::NEWEST.0 + 1][..], &[8, 200, 0, 0, 0, 0]] {
+        for bytes in [&[FormatLevel::NEWEST.0 + 1][..], &[9, 200, 0, 0, 0, 0]] {
             assert_eq!(ObjectMetadata::decode(bytes), Err(TooNew));
         }
     }

@@ -8,30 +8,24 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drive::NO_SHARD;
-use futures_util::StreamExt;
 use quorum::DriveMask;
 use tokio::time::Instant;
-use types::{ByteRange, DataLocation, Etag, RecordHeader, SequenceNumber, VersionId, WriteSet};
+use types::{DataLocation, RecordHeader, SequenceNumber, VersionId, WriteSet};
 
 use crate::commit::reencode::fetch_and_reencode;
 use crate::commit::rewrite::{fetch_record, shardless_payload};
 use crate::commit::{CommitPayload, replicate_record};
 use crate::error::{Cause, Error};
 use crate::heal::damage::damaged_versions;
-use crate::multipart::SetUploads;
-use crate::multipart::cleanup::{ReferencedParts, clean_up_parts};
+use crate::multipart::copy::CopiedParts;
 use crate::protocol::heal::{DamageKind, HealDepth};
-use crate::protocol::preconditions::Preconditions;
-use crate::protocol::write::{Versioning, WriteParams};
 use crate::record::header_only;
 use crate::record::location::UploadLocation;
 use crate::record::metadata::{Extent, ObjectMetadata};
 use crate::relocation::{KeyRelocation, RelocationSide, newest_upload};
 use crate::set::ErasureSet;
-use crate::set::key_locks::KeyGuard;
 use crate::set::leaseholder::{Lease, NOT_LEASEHOLDER};
 use crate::shards::inline::KeyRef;
-use crate::shards::stream::StoredVersion;
 
 /// How long a key must stay unreadable before its remaining shards are left behind. A read error
 /// may be temporary.
@@ -55,32 +49,6 @@ pub(crate) struct StagedCopy {
     payload: CommitPayload,
     parts: Option<CopiedParts>,
     lost: Option<LostCopy>,
-}
-
-/// Copied parts that no version references yet.
-///
-/// Heal would remove them as orphans. The upload's lock prevents that locally, and the lease check
-/// detects another leaseholder. Parts that are still unreferenced are cleaned up on drop.
-struct CopiedParts {
-    set: Arc<ErasureSet>,
-    upload_loc: UploadLocation,
-    guard: KeyGuard,
-    lease: Lease,
-}
-
-impl Drop for CopiedParts {
-    fn drop(&mut self) {
-        let set = Arc::clone(&self.set);
-        let upload_loc = self.upload_loc.clone();
-        tokio::spawn(async move {
-            // Acquire the lock again, because a commit that references the parts may still be
-            // pending.
-            match set.leaseholder.lock(&upload_loc.upload.record_key).await {
-                Ok(guard) => clean_up_parts(set, upload_loc, guard, ReferencedParts::Unknown).await,
-                Err(_) => set.heal_queue.request_scan(),
-            }
-        });
-    }
 }
 
 /// Staged copies, by the sequence number of the record in the source set.
@@ -152,7 +120,7 @@ impl KeyRelocation {
         source.write_barrier(source.max_created_seq()).await?;
         self.source
             .counters
-            .count_moved_key(self.source.pool, &versions);
+            .count_moved_key(self.source.id, &versions);
         Ok(MoveOutcome::Moved)
     }
 
@@ -170,13 +138,7 @@ impl KeyRelocation {
         let Some(parts) = copy.parts else {
             return self.target.commit(guard, lease, payload).await.map(drop);
         };
-        if parts.lease != lease {
-            return Err(NOT_LEASEHOLDER);
-        }
-        self.target
-            .commit(guard.with_outer(&parts.guard), lease, payload)
-            .await?;
-        Ok(())
+        parts.commit_version(guard, lease, payload).await
     }
 
     /// Re-encodes a version for the target set, and stages its shards unless they are inline.
@@ -202,7 +164,7 @@ impl KeyRelocation {
         let mut metadata = ObjectMetadata::decode(&record.metadata)?;
         let parts = match header.location {
             DataLocation::Parts => Some(
-                self.copy_parts(&key_ref, header, &mut metadata, skip_lost_parts)
+                self.copy_parts(header, &mut metadata, skip_lost_parts)
                     .await?,
             ),
             _ => None,
@@ -230,7 +192,6 @@ impl KeyRelocation {
     /// the version references it.
     async fn copy_parts(
         &self,
-        key_ref: &KeyRef,
         header: &RecordHeader,
         metadata: &mut ObjectMetadata,
         skip_lost: bool,
@@ -243,65 +204,18 @@ impl KeyRelocation {
             .lock(&upload_loc.upload.record_key)
             .await?;
         let lease = self.target.leaseholder.lease(self.location.slot)?;
-        let parts = CopiedParts {
-            set: Arc::clone(&self.target),
-            upload_loc,
-            guard,
-            lease,
-        };
+        let parts = CopiedParts::new(&self.target, upload_loc, guard, lease);
         let mut copied = Vec::new();
         for extent in &mut metadata.extents {
-            let part_metadata = |extent| ObjectMetadata {
-                extents: vec![extent],
-                ..ObjectMetadata::default()
-            };
-            let version = StoredVersion::new(
-                &self.source,
-                key_ref,
-                *header,
-                part_metadata(extent.clone()),
-            );
-            let bytes = version.stream(ByteRange::full(extent.size)).boxed();
-            let loc = parts.upload_loc.part(extent.number);
-            let class = header.class;
-            let (content, reencoded) = match self
-                .target
-                .reencode_extent(&loc, class, extent, bytes)
-                .await
-            {
-                Err(Error::Damaged) if skip_lost => {
-                    self.adapt_lost_extent(extent);
-                    continue;
+            match parts.copy(&self.source, header, extent, None).await {
+                Err(Error::Damaged) if skip_lost => self.adapt_lost_extent(extent),
+                result => {
+                    *extent = result?;
+                    copied.push(extent);
                 }
-                result => result?,
-            };
-            *extent = reencoded;
-            let change = WriteParams {
-                versioning: Versioning::Off,
-                preconditions: &Preconditions::Unconditional,
-                etag: Etag::Md5(extent.md5),
-                class,
-                now: header.modified,
-                metadata: &part_metadata(extent.clone()),
-                context: None,
-            };
-            let commit = self.target.commit_version_locked(
-                &loc,
-                parts.guard.clone(),
-                lease,
-                &change,
-                &content,
-            );
-            commit.await?;
-            copied.push(extent);
+            }
         }
-        let staged: Vec<_> = copied.iter().map(|extent| (**extent).clone()).collect();
-        let committed = SetUploads::new(&self.target)
-            .current_extents(&parts.upload_loc, &parts.guard, staged.iter())
-            .await?;
-        for (extent, committed) in copied.into_iter().zip(committed) {
-            *extent = committed;
-        }
+        parts.refresh(copied).await?;
         Ok(parts)
     }
 

@@ -19,8 +19,8 @@ use tokio::sync::Notify;
 use types::{BucketId, Epoch, Slot};
 
 use crate::protocol::queue::{QueueRules, TargetId};
-use crate::set::ErasureSet;
 use crate::set::backlog::target::TargetBacklog;
+use crate::set::pool::Pool;
 
 /// The queue state of a store.
 #[derive(Default)]
@@ -159,7 +159,7 @@ impl BacklogState {
     }
 }
 
-impl ErasureSet {
+impl Pool {
     /// Returns whether this process maintains queue entries on the drives.
     pub(crate) fn uses_queue(&self) -> bool {
         !self.backlog.rules.is_empty()

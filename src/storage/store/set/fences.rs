@@ -5,11 +5,11 @@ use std::sync::Arc;
 use drive::{Drive, Fence, InlineFrames, RecordKey, RecordsRequest, VersionSelector};
 use futures_util::future::join_all;
 use quorum::DriveMask;
-use types::{BucketId, Epoch, ObjectKey, SequenceNumber, Slot};
+use types::{BucketId, Epoch, ObjectKey, SequenceNumber, Slot, SlotMask};
 
 use crate::error::Error;
-use crate::record::location::SlotMask;
 use crate::set::leaseholder::Lease;
+use crate::set::pool::Pool;
 use crate::set::{DriveResponses, ErasureSet};
 
 /// How many fences are raised concurrently.
@@ -24,33 +24,31 @@ pub(crate) fn fence_request(fence: Fence) -> RecordsRequest {
         record_key: Arc::new(RecordKey::object(BucketId::from_u64(0), &key)),
         selector: VersionSelector::CreatedAt(SequenceNumber::ZERO),
         frames: InlineFrames::Small,
+        membership: Epoch::default(),
     }
 }
 
 /// Raises the fences of `leases` on every drive. Returns each lease with the drives that
 /// acknowledged its fence.
-pub(crate) async fn raise_fences(
-    set: &Arc<ErasureSet>,
-    leases: Vec<Lease>,
-) -> Vec<(Lease, DriveMask)> {
+pub(crate) async fn raise_fences(pool: &Arc<Pool>, leases: Vec<Lease>) -> Vec<(Lease, DriveMask)> {
     let mut raised = Vec::with_capacity(leases.len());
     for batch in leases.chunks(FENCE_CONCURRENCY) {
         let raise = |lease: &Lease| {
+            let (set, lease) = (pool.set(lease.fence.slot), *lease);
             let request = fence_request(lease.fence);
             let replies = join_all(
                 set.drives
                     .iter()
                     .map(|drive| drive.read_records(request.clone())),
             );
-            let lease = *lease;
             async move { (lease, replies.await) }
         };
         for (lease, replies) in join_all(batch.iter().map(raise)).await {
             let replies = replies.iter().enumerate();
             let fenced = replies.filter(|(_, reply)| reply.is_ok());
             let fenced: DriveMask = fenced.map(|(drive_index, _)| drive_index).collect();
-            if fenced.len() >= set.standard.read_quorum() {
-                set.leaseholder.mark_fence_raised(lease);
+            if fenced.len() >= pool.standard.read_quorum() {
+                pool.leaseholder.mark_fence_raised(lease);
             }
             raised.push((lease, fenced));
         }
@@ -76,16 +74,18 @@ pub(crate) async fn raise_drive_fences(
     Ok(())
 }
 
-/// Calls [`raise_drive_fences`] for some drives of a set, and returns those on which it succeeded.
-pub(crate) async fn raise_all_fences(
-    set: &ErasureSet,
-    drives: DriveMask,
-    epoch: Epoch,
-) -> DriveMask {
+/// Raises a fence on some drives of its set. Returns those that now have it, or a higher one.
+pub(crate) async fn raise_fence_on(set: &ErasureSet, drives: DriveMask, fence: Fence) -> DriveMask {
     let raise = |drive_index: usize| async move {
-        let drive = set.drives.get(drive_index)?;
-        raise_drive_fences(drive.as_ref(), epoch).await.ok()?;
-        Some(drive_index)
+        match set
+            .drives
+            .get(drive_index)?
+            .read_records(fence_request(fence))
+            .await
+        {
+            Ok(_) | Err(drive::Error::Fenced { .. }) => Some(drive_index),
+            Err(_) => None,
+        }
     };
     let raised = join_all(drives.iter().map(raise)).await;
     raised.into_iter().flatten().collect()
@@ -93,12 +93,12 @@ pub(crate) async fn raise_all_fences(
 
 /// Raises the fence of each held slot on enough drives to deny earlier leaseholders a write quorum,
 /// unless that was already done. Returns the fenced slots.
-pub(crate) async fn fence_earlier_leaseholders(set: &Arc<ErasureSet>) -> SlotMask {
-    let raised = |lease: &Lease| set.leaseholder.is_fence_raised(lease);
-    let mut unfenced = set.leaseholder.leases();
+pub(crate) async fn fence_earlier_leaseholders(pool: &Arc<Pool>) -> SlotMask {
+    let raised = |lease: &Lease| pool.leaseholder.is_fence_raised(lease);
+    let mut unfenced = pool.leaseholder.leases();
     unfenced.retain(|lease| !raised(lease));
-    raise_fences(set, unfenced).await;
-    let leases = set.leaseholder.leases().into_iter();
+    raise_fences(pool, unfenced).await;
+    let leases = pool.leaseholder.leases().into_iter();
     leases
         .filter(raised)
         .map(|lease| lease.fence.slot)

@@ -1,4 +1,4 @@
-//! Derives the delay of hedged reads from the measured latency of a set's drives.
+//! Derives the delay of hedged reads from the measured latency of a pool's drives.
 //!
 //! A hedged read helps only if other drives are faster. The delay therefore follows the latency
 //! that a majority of the drives has recently reached, and a slow minority does not change it.
@@ -23,6 +23,8 @@ const HALF_LIFE: Duration = Duration::from_secs(2);
 /// The highest recent latency of each drive. Time is counted in periods of [`HALF_LIFE`].
 struct Estimator {
     peaks: Vec<Duration>,
+    /// The number of drives in use.
+    drives: usize,
     /// The highest peak that a majority reaches.
     majority: Duration,
     /// The period in which these values apply.
@@ -33,6 +35,7 @@ impl Estimator {
     fn new(drives: usize) -> Self {
         Self {
             peaks: vec![Duration::ZERO; drives],
+            drives,
             majority: Duration::ZERO,
             period: 0,
         }
@@ -42,18 +45,20 @@ impl Estimator {
         1 << period.saturating_sub(self.period).min(31)
     }
 
-    fn record(&mut self, drive_index: usize, latency: Duration, period: u64) {
+    fn record(&mut self, drive: usize, latency: Duration, period: u64) {
         let divisor = self.decay_divisor(period);
         self.peaks.iter_mut().for_each(|peak| *peak /= divisor);
         self.period = self.period.max(period);
-        if let Some(peak) = self.peaks.get_mut(drive_index) {
+        self.peaks
+            .resize(self.peaks.len().max(drive + 1), Duration::ZERO);
+        if let Some(peak) = self.peaks.get_mut(drive) {
             *peak = latency.min(DELAY_MAX).max(*peak);
         }
         let mut sorted = self.peaks.clone();
         sorted.sort_unstable();
         self.majority = sorted
             .into_iter()
-            .nth_back(self.peaks.len() / 2)
+            .nth_back(self.drives / 2)
             .unwrap_or_default();
     }
 
@@ -62,7 +67,7 @@ impl Estimator {
     }
 }
 
-/// Measures the reads of one set, on the runtime's clock.
+/// Measures the reads of one pool, on the runtime's clock.
 pub(crate) struct HedgeTimer {
     started: Instant,
     estimator: RwLock<Estimator>,
@@ -76,6 +81,10 @@ impl HedgeTimer {
         }
     }
 
+    pub(crate) fn set_drive_count(&self, drives: usize) {
+        self.estimator.write().drives = drives;
+    }
+
     fn period(&self) -> u64 {
         self.started.elapsed().as_secs() / HALF_LIFE.as_secs()
     }
@@ -86,11 +95,9 @@ impl HedgeTimer {
     }
 
     /// Records the latency of a successful read.
-    pub(crate) fn record(&self, drive_index: usize, latency: Duration) {
+    pub(crate) fn record(&self, drive: usize, latency: Duration) {
         if latency * LATENCY_FACTOR > DELAY_MIN {
-            self.estimator
-                .write()
-                .record(drive_index, latency, self.period());
+            self.estimator.write().record(drive, latency, self.period());
         }
     }
 
@@ -98,7 +105,7 @@ impl HedgeTimer {
     /// while its client stalls, so the time until it completes would include that stall.
     pub(crate) async fn measure<T, E>(
         &self,
-        drive_index: usize,
+        drive: usize,
         read: impl Future<Output = Result<T, E>>,
     ) -> Result<T, E> {
         let started = Instant::now();
@@ -111,7 +118,7 @@ impl HedgeTimer {
         });
         let output = output.await?;
         let woken_at = recorder.woken_at.lock().unwrap_or(started);
-        self.record(drive_index, woken_at.saturating_duration_since(started));
+        self.record(drive, woken_at.saturating_duration_since(started));
         Ok(output)
     }
 }

@@ -1,8 +1,7 @@
-//! The leaseholder state of one erasure set: leases, sequence numbers, key locks and commit
+//! The leaseholder state of one pool: leases, sequence numbers, key locks and commit
 //! watermarks.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use drive::{CommitWatermark, Fence, RecordKey};
 use parking_lot::Mutex;
@@ -65,18 +64,14 @@ struct LeaseState {
     verified_fence: Epoch,
 }
 
-impl LeaseState {
-    fn is_verified(&self, membership: Epoch) -> bool {
-        self.verified_fence == self.epoch.max(membership)
-    }
-}
-
 /// The local view of one slot.
 #[derive(Default)]
 struct SlotState {
     /// The latest known grant to any process. Only a newer grant creates a lease: reusing one that
     /// a drive has rejected would issue its sequence numbers twice (counterexample 10).
     latest_grant: Epoch,
+    /// The epoch of the last drive admission or move in the slot's row.
+    membership: Epoch,
     /// Whether the latest grant was to this process.
     granted_locally: bool,
     /// The lease, if this process has it.
@@ -85,11 +80,18 @@ struct SlotState {
     pins: usize,
 }
 
-/// The leases of this process on one set.
+impl SlotState {
+    fn is_verified(&self) -> bool {
+        self.held
+            .as_ref()
+            .is_some_and(|held| held.verified_fence == held.epoch.max(self.membership))
+    }
+}
+
+/// The leases of this process in one pool.
 pub(crate) struct Leaseholder {
     slots: Vec<Mutex<SlotState>>,
-    /// The set's membership index, packed.
-    membership: AtomicU64,
+
     sequence_base: u64,
     locks: KeyLocks,
     dirty: Mutex<Vec<Slot>>,
@@ -99,8 +101,15 @@ impl Leaseholder {
     pub(crate) fn new(deployment: DeploymentId, membership: Epoch) -> Self {
         Self {
             sequence_base: sequence_base(deployment),
-            membership: AtomicU64::new(membership.as_u64()),
-            slots: (0..Slot::COUNT).map(|_| Mutex::default()).collect(),
+
+            slots: (0..Slot::COUNT)
+                .map(|_| {
+                    Mutex::new(SlotState {
+                        membership,
+                        ..SlotState::default()
+                    })
+                })
+                .collect(),
             locks: KeyLocks::new(),
             dirty: Mutex::new(Vec::new()),
         }
@@ -208,18 +217,24 @@ impl Leaseholder {
         state.is_some_and(|state| state.lock().held.is_some())
     }
 
-    /// Returns the set's membership index, the epoch of the latest drive admission.
-    pub(crate) fn membership(&self) -> Epoch {
-        Epoch::from_u64(self.membership.load(Ordering::SeqCst))
+    /// Returns the epoch of the last drive admission or move in a slot's row.
+    pub(crate) fn membership(&self, slot: Slot) -> Epoch {
+        self.slots[slot.index()].lock().membership
     }
 
     /// Applies a drive admission: all later requests carry a fence of at least `membership` (commit
     /// rule 10, drive admission).
     ///
     /// Earlier grants must be applied first, or this would raise the fence of a superseded lease.
-    pub(crate) fn admit(&self, membership: Epoch) {
-        self.membership
-            .fetch_max(membership.as_u64(), Ordering::SeqCst);
+    pub(crate) fn admit(&self, slot: Slot, membership: Epoch) {
+        let mut state = self.slots[slot.index()].lock();
+        if membership > state.membership {
+            state.membership = membership;
+            let epoch = state.latest_grant;
+            drop(state);
+            // A new drive has not received the watermarks.
+            self.mark_dirty(slot, epoch);
+        }
     }
 
     /// Handles a drive's rejection of the lease's fence.
@@ -253,11 +268,10 @@ impl Leaseholder {
         let state = self.slots.get(slot.index()).ok_or(NOT_LEASEHOLDER)?.lock();
         let epoch = state.held.as_ref().ok_or(NOT_LEASEHOLDER)?.epoch;
         debug_assert_eq!(epoch, state.latest_grant, "superseded lease is still held");
-        // Read the membership index under the lock, so that a later admission cannot raise the
-        // fence of a lease that has ended by then.
+
         let fence = Fence {
             slot,
-            epoch: epoch.max(self.membership()),
+            epoch: epoch.max(state.membership),
         };
         Ok(Lease { fence, epoch })
     }
@@ -266,10 +280,12 @@ impl Leaseholder {
     /// because it only rejects leaseholders that are already superseded.
     pub(crate) fn latest_fence(&self, slot: Slot) -> Fence {
         let state = self.slots.get(slot.index()).map(|state| state.lock());
-        let latest = state.map_or(Epoch::default(), |state| state.latest_grant);
+        let latest = state.map_or(Epoch::default(), |state| {
+            state.latest_grant.max(state.membership)
+        });
         Fence {
             slot,
-            epoch: latest.max(self.membership()),
+            epoch: latest,
         }
     }
 
@@ -312,17 +328,13 @@ impl Leaseholder {
     /// Returns whether any held slot is unverified under its current fence. The previous
     /// leaseholder may have left queued heals or pending commits there.
     pub(crate) fn is_heal_scan_due(&self) -> bool {
-        let membership = self.membership();
-        let due = |held: &LeaseState| !held.is_verified(membership);
-        self.any_slot(|state| state.held.as_ref().is_some_and(due))
+        self.any_slot(|state| state.held.is_some() && !state.is_verified())
     }
 
     /// Returns whether a heal scan has verified every slot granted to this process. A slot whose
     /// lease was lost has no leaseholder until the next grant, and counts as unverified.
     pub(crate) fn all_slots_verified(&self) -> bool {
-        let membership = self.membership();
-        let verified = |held: &LeaseState| held.is_verified(membership);
-        !self.any_slot(|state| state.granted_locally && !state.held.as_ref().is_some_and(verified))
+        !self.any_slot(|state| state.granted_locally && !state.is_verified())
     }
 
     fn any_slot(&self, predicate: impl Fn(&SlotState) -> bool) -> bool {

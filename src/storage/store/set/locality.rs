@@ -5,21 +5,15 @@
 
 use drive::{DriveRecord, DriveRecords, InlineFrames};
 use quorum::DriveMask;
-use types::{DataLocation, Geometry, NodeId, RecordKind};
+use types::{DataLocation, Geometry, RecordKind};
 
 use crate::record::location::KeyLocation;
-use crate::set::{ErasureSet, SetConfig};
+use crate::set::ErasureSet;
 
 /// The largest stored size in bytes at which an object gets no more data shards than the read
 /// quorum has drives: 8 KiB and an authentication tag. Such shards are about as large as the record
 /// that accompanies each of them, so that fewer data shards cost little space.
 const TINY_OBJECT_MAX: u64 = (8 << 10) + 16;
-
-/// Returns the drives of a set that are on `node`.
-pub(super) fn drives_of(node: NodeId, config: &SetConfig) -> DriveMask {
-    let is_local = |index: &usize| config.nodes.get(*index).is_none_or(|owner| *owner == node);
-    (0..config.drives.len()).filter(is_local).collect()
-}
 
 impl ErasureSet {
     /// Returns the geometry of a new object of `size` bytes, given that of its storage class.
@@ -37,11 +31,12 @@ impl ErasureSet {
     /// by node. Otherwise they are in shard order, which avoids reconstruction.
     pub(crate) fn lookup_order(&self, loc: &KeyLocation) -> Vec<usize> {
         let by_shard = loc.drives_in_shard_order(self.standard);
-        let Some(local) = self.local_drives else {
+        let row = self.row();
+        let Some(local) = row.local else {
             return by_shard;
         };
         let node_of = |drive_index: &usize| {
-            let mut nodes = self.nodes.iter().copied();
+            let mut nodes = row.nodes.iter().copied();
             nodes.find(|node| node.contains(*drive_index))
         };
         let mut order = Vec::with_capacity(by_shard.len());
@@ -58,25 +53,22 @@ impl ErasureSet {
 
     /// Returns all drive indices, starting with those of this node.
     pub(crate) fn local_drives_first(&self) -> Vec<usize> {
-        let local = self.local_drives.unwrap_or(DriveMask::NONE);
+        let local = self.row().local.unwrap_or(DriveMask::NONE);
         let remote = DriveMask::all(self.len()).without(local);
         local.iter().chain(remote.iter()).collect()
     }
 
     /// Returns whether some drives are known to be on other nodes.
     pub(crate) fn has_remote_drives(&self) -> bool {
-        self.local_drives
+        self.row()
+            .local
             .is_some_and(|local| local.len() < self.len())
-    }
-
-    /// Returns whether a drive is known to be on another node.
-    pub(crate) fn is_remote(&self, drive_index: usize) -> bool {
-        self.local_drives.is_some() && !self.is_local(drive_index)
     }
 
     /// Returns whether a drive is known to be on this node.
     pub(crate) fn is_local(&self, drive_index: usize) -> bool {
-        self.local_drives
+        self.row()
+            .local
             .is_some_and(|local| local.contains(drive_index))
     }
 

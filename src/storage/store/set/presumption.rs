@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
+use types::SlotMask;
 
 /// Decides whether listings may presume undecidable records yet.
 ///
@@ -15,7 +16,7 @@ pub(crate) struct PresumptionDelay(Mutex<State>);
 #[derive(Default)]
 struct State {
     delay: Duration,
-    lacks_majority: bool,
+    lacking: SlotMask,
     changed_at: Option<Instant>,
 }
 
@@ -24,11 +25,10 @@ impl PresumptionDelay {
         self.0.lock().delay = delay;
     }
 
-    /// Records whether a majority of the drives is online. A change restarts the delay.
-    pub(crate) fn observe(&self, has_majority: bool) {
+    /// Records the slots that lack a majority of online drives. A change restarts the delay.
+    pub(crate) fn observe(&self, lacking: SlotMask) {
         let mut state = self.0.lock();
-        if state.lacks_majority == has_majority {
-            state.lacks_majority = !has_majority;
+        if std::mem::replace(&mut state.lacking, lacking) != lacking {
             state.changed_at = Some(Instant::now());
         }
     }

@@ -79,6 +79,27 @@ impl ErasureSet {
         &self,
         request: &RecordsRequest,
         drive_indices: &[usize],
+        initial: usize,
+        mut decide: impl FnMut(&DriveResponses) -> Option<T>,
+        lacks_data: impl Fn(&T, &DriveResponses) -> bool,
+    ) -> Result<(T, DriveResponses), Error> {
+        loop {
+            let membership = self.row().membership;
+            let result = self
+                .query_row(request, drive_indices, initial, &mut decide, &lacks_data)
+                .await;
+            // A lost drive may have responded for the old row, and the others for the new one. Only
+            // a fence keeps such responses from forming a quorum (counterexample 19).
+            if request.raise_fence.is_some() || self.row().membership == membership {
+                return result;
+            }
+        }
+    }
+
+    async fn query_row<T>(
+        &self,
+        request: &RecordsRequest,
+        drive_indices: &[usize],
         mut initial: usize,
         mut decide: impl FnMut(&DriveResponses) -> Option<T>,
         lacks_data: impl Fn(&T, &DriveResponses) -> bool,
@@ -91,7 +112,7 @@ impl ErasureSet {
             hedged: DriveMask::NONE,
             query: |drive_index| self.query_drive(request, drive_index),
         };
-        self.stragglers.sort_slow_last(&mut requests.order);
+        self.stragglers().sort_slow_last(&mut requests.order);
         let mut local_response = None;
         let is_lookup = is_lookup(request);
         if is_lookup
@@ -147,7 +168,7 @@ impl ErasureSet {
                 }
             }
         }
-        self.stragglers.mark_slow(late);
+        self.stragglers().mark_slow(late);
         Ok((decided, responses))
     }
 
@@ -181,7 +202,10 @@ impl ErasureSet {
         };
         // Other requests can include a sync or a long history.
         if records.is_ok() && is_lookup(request) {
-            self.hedge.record(drive_index, started.elapsed());
+            self.hedge.record(
+                self.drives[drive_index].member().number.into(),
+                started.elapsed(),
+            );
         }
         (drive_index, role, records)
     }

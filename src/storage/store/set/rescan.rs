@@ -1,9 +1,7 @@
 //! Tracks the slots whose heal watermarks a scan must not use or must not raise (decision 0063).
 
 use parking_lot::Mutex;
-use types::Slot;
-
-use crate::record::location::SlotMask;
+use types::{Slot, SlotMask};
 
 /// The exceptions to the heal watermarks of one set.
 #[derive(Default)]

@@ -1,4 +1,4 @@
-//! Lets a heal outlast the timeout of the forwarded request that started it.
+//! Lets a heal or parity change outlast the timeout of the forwarded request that started it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,9 +9,12 @@ use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
+use types::VersionId;
 
 use crate::error::Error;
-use crate::protocol::heal::{HealDepth, KeyHealReport};
+use crate::protocol::heal::HealDepth;
+use crate::protocol::messages::ForwardedResponse;
+use crate::protocol::parity::ParityLimits;
 use crate::set::ErasureSet;
 
 /// How long one request waits for a heal. Below the transport's timeout.
@@ -19,8 +22,15 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long the result is kept for a caller that does not ask again.
 const ABANDONED_TTL: Duration = Duration::from_secs(60);
 
-type HealResult = Result<KeyHealReport, Error>;
-type HealId = (Arc<RecordKey>, HealDepth);
+type HealResult = Result<ForwardedResponse, Error>;
+type HealId = (Arc<RecordKey>, HealKind);
+
+/// Distinguishes the operations on one key.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum HealKind {
+    Repair(HealDepth),
+    ParityChange(VersionId, ParityLimits),
+}
 
 /// The heals that run in the background, each with the time of its caller's last request.
 #[derive(Default)]

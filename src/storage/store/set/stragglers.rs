@@ -11,6 +11,7 @@ use futures_util::stream::FuturesUnordered;
 use quorum::DriveMask;
 use tokio::time::{Instant, timeout};
 
+use crate::set::member::Member;
 use crate::set::write_set::STALL_TIMEOUT;
 
 /// How long a slow drive is avoided before it is tried again.
@@ -28,21 +29,21 @@ fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// The drives of a set that were recently slow.
-pub(crate) struct Stragglers {
+/// How long one drive is avoided. Times are in milliseconds since `started`, or 0 for never.
+pub(crate) struct Slowness {
     started: Instant,
-    /// When each drive stops counting as slow, in milliseconds since `started`.
-    slow_until: Vec<AtomicU64>,
-    drives: Vec<Arc<dyn Drive>>,
+    /// When reads stop preferring other drives.
+    slow_until: AtomicU64,
+    /// When new write sets include the drive again.
+    excluded_until: AtomicU64,
 }
 
-impl Stragglers {
-    /// Creates a tracker for these drives, none of them slow.
-    pub(crate) fn new(drives: Vec<Arc<dyn Drive>>) -> Self {
+impl Slowness {
+    pub(crate) fn new() -> Self {
         Self {
             started: Instant::now(),
-            slow_until: drives.iter().map(|_| AtomicU64::new(0)).collect(),
-            drives,
+            slow_until: AtomicU64::new(0),
+            excluded_until: AtomicU64::new(0),
         }
     }
 
@@ -50,31 +51,67 @@ impl Stragglers {
         millis(self.started.elapsed())
     }
 
-    /// Marks drives as slow after others have overtaken them.
-    pub(crate) fn mark_slow(&self, drive_indices: DriveMask) {
-        for drive_index in drive_indices.iter() {
-            if self.mark_drive_slow(drive_index) {
-                let drive = self.drives.get(drive_index).map(|drive| drive.endpoint());
-                tracing::warn!(drive, "drive is slow; preferring other drives");
-            }
-        }
+    fn is_before(&self, until: &AtomicU64) -> bool {
+        let until = until.load(Ordering::Relaxed);
+        until > 0 && until > self.now()
     }
 
-    /// Marks one drive as slow. Returns whether to log a warning.
-    fn mark_drive_slow(&self, drive_index: usize) -> bool {
-        let Some(until) = self.slow_until.get(drive_index) else {
-            return false;
-        };
+    /// Marks the drive as slow. Returns whether to log a warning.
+    fn mark_slow(&self) -> bool {
         let now = self.now();
-        let before = until.swap(now.saturating_add(millis(AVOID_PERIOD)), Ordering::Relaxed);
+        let before = self
+            .slow_until
+            .swap(now.saturating_add(millis(AVOID_PERIOD)), Ordering::Relaxed);
         before == 0 || now >= before.saturating_add(millis(WARNING_RESET_PERIOD))
+    }
+
+    pub(crate) fn is_slow(&self) -> bool {
+        self.is_before(&self.slow_until)
+    }
+
+    pub(crate) fn is_excluded(&self) -> bool {
+        self.is_before(&self.excluded_until)
+    }
+
+    pub(crate) fn exclude_for(&self, time: Duration) {
+        self.excluded_until
+            .store(self.now().saturating_add(millis(time)), Ordering::Relaxed);
+    }
+}
+
+impl Member {
+    /// Marks the drive as slow after others have overtaken it.
+    pub(crate) fn mark_slow(&self) {
+        if self.slowness.mark_slow() {
+            tracing::warn!(
+                drive = self.endpoint(),
+                "drive is slow; preferring other drives"
+            );
+        }
+    }
+}
+
+/// The slowness of the drives of a set, by drive index.
+pub(crate) struct Stragglers(Arc<[Arc<Member>]>);
+
+impl Stragglers {
+    pub(crate) fn new(members: Arc<[Arc<Member>]>) -> Self {
+        Self(members)
+    }
+
+    /// Marks drives as slow after others have overtaken them.
+    pub(crate) fn mark_slow(&self, drive_indices: DriveMask) {
+        drive_indices
+            .iter()
+            .filter_map(|index| self.0.get(index))
+            .for_each(|member| member.mark_slow());
     }
 
     /// Returns whether the drive was recently slow.
     pub(crate) fn is_slow(&self, drive_index: usize) -> bool {
-        let until = self.slow_until.get(drive_index);
-        let until = until.map_or(0, |until| until.load(Ordering::Relaxed));
-        until > 0 && until > self.now()
+        self.0
+            .get(drive_index)
+            .is_some_and(|member| member.slowness.is_slow())
     }
 
     /// Moves slow drives to the end, and otherwise keeps the order.
@@ -167,8 +204,9 @@ mod tests {
 
     const MS: Duration = Duration::from_millis(1);
 
-    fn new_stragglers(drives: u8) -> Stragglers {
-        let new_drive = |index| Arc::new(drive::MemoryDrive::at(0, index)) as Arc<dyn Drive>;
+    fn new_stragglers(drives: u16) -> Stragglers {
+        let gate = Arc::new(crate::set::member::Gate::new());
+        let new_drive = |number| Arc::new(Member::new(number, &gate));
         Stragglers::new((0..drives).map(new_drive).collect())
     }
 
@@ -207,15 +245,19 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn slow_drive_is_logged_again_after_reset_period() {
         let stragglers = new_stragglers(2);
-        assert!(stragglers.mark_drive_slow(1), "the first time");
+        assert!(stragglers.0[1].slowness.mark_slow(), "the first time");
         for _ in 0..20 {
             tokio::time::sleep(AVOID_PERIOD + 500 * MS).await;
-            assert!(!stragglers.mark_drive_slow(1), "continuously slow");
+            assert!(!stragglers.0[1].slowness.mark_slow(), "continuously slow");
         }
         tokio::time::sleep(AVOID_PERIOD + WARNING_RESET_PERIOD).await;
-        assert!(stragglers.mark_drive_slow(1), "slow again after recovering");
-        assert!(stragglers.mark_drive_slow(0), "another drive");
-        assert!(!stragglers.mark_drive_slow(2), "index out of range");
+        assert!(
+            stragglers.0[1].slowness.mark_slow(),
+            "slow again after recovering"
+        );
+        assert!(stragglers.0[0].slowness.mark_slow(), "another drive");
+        stragglers.mark_slow(DriveMask::from_iter([2]));
+        assert!(!stragglers.is_slow(2), "index out of range");
     }
 
     #[tokio::test(start_paused = true)]

@@ -17,8 +17,9 @@ use types::{RecordHeader, RecordKind, Slot};
 use crate::error::Error;
 use crate::protocol::heal::KeyHealReport;
 use crate::set::ErasureSet;
+use crate::set::pool::Pool;
 
-/// Keys that are evicted at this limit are left to the heal scan.
+/// The limit for each row's worth of drives. Keys that are evicted are left to the heal scan.
 const MAX_TRACKED_KEYS: usize = 10_000;
 /// A key whose heal has failed for this long no longer keeps a node from stopping.
 const HEAL_FAILURE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -26,7 +27,7 @@ const HEAL_FAILURE_TIMEOUT: Duration = Duration::from_secs(60);
 /// Where the shards of a key are known to be.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct ReplicationState {
-    slot: Slot,
+    pub(crate) slot: Slot,
     /// The drives that have a shard of each of its versions.
     drives: DriveMask,
     /// The number of shards needed to read any of its versions.
@@ -60,18 +61,25 @@ impl ReplicationState {
 #[derive(Default)]
 struct Inner {
     entries: BTreeMap<Arc<RecordKey>, ReplicationState>,
+    /// The number of drives in use, divided by the width of a row.
+    scale: usize,
     /// The keys to heal first.
     urgent: Vec<Arc<RecordKey>>,
 }
 
-/// The under-replicated keys of a set.
+/// The under-replicated keys of a pool.
 #[derive(Default)]
 pub(crate) struct UnderReplicated(Mutex<Inner>);
 
 impl UnderReplicated {
+    pub(super) fn set_scale(&self, scale: usize) {
+        self.0.lock().scale = scale;
+    }
+
     fn insert(&self, record_key: &Arc<RecordKey>, state: ReplicationState) {
-        let entries = &mut self.0.lock().entries;
-        if entries.len() == MAX_TRACKED_KEYS && !entries.contains_key(record_key) {
+        let Inner { entries, scale, .. } = &mut *self.0.lock();
+        if entries.len() >= MAX_TRACKED_KEYS * (*scale).max(1) && !entries.contains_key(record_key)
+        {
             entries.pop_first();
         }
         let merged = entries.entry(Arc::clone(record_key)).or_insert(state);
@@ -103,7 +111,9 @@ impl UnderReplicated {
 
     /// Takes the next key to heal urgently.
     pub(crate) fn take_urgent(&self) -> Option<(Arc<RecordKey>, Slot)> {
-        let Inner { entries, urgent } = &mut *self.0.lock();
+        let Inner {
+            entries, urgent, ..
+        } = &mut *self.0.lock();
         let if_tracked =
             |record_key: Arc<RecordKey>| Some((entries.get(&record_key)?.slot, record_key));
         let (slot, record_key) = std::iter::from_fn(|| urgent.pop()).find_map(if_tracked)?;
@@ -210,14 +220,19 @@ impl ErasureSet {
         });
         counted.map(|(drive_index, _)| drive_index).collect()
     }
+}
 
+impl Pool {
     /// Returns how many fewer drive failures the weakest tracked version in this process's slots
     /// tolerates than a complete version of the standard class.
-    pub(crate) fn missing_shards(&self) -> usize {
-        let counted = self.counted_drives();
+    pub(crate) fn missing_shards(self: &Arc<Self>) -> usize {
+        let mut counted = BTreeMap::new();
         let standard = self.classes.read().standard.data();
         let states = Vec::from_iter(self.under_replicated.0.lock().entries.values().copied());
         let missing = |state: &ReplicationState| {
+            let counted = counted
+                .entry(state.slot)
+                .or_insert_with(|| self.set(state.slot).counted_drives());
             (counted.without(state.drives).len() + state.needed).saturating_sub(standard)
         };
         let held = states
@@ -228,10 +243,18 @@ impl ErasureSet {
 
     /// Prioritizes the keys that match `predicate` and that heal can improve now. Returns whether
     /// there are any.
-    pub(crate) fn prioritize_heal(&self, predicate: impl Fn(&ReplicationState) -> bool) -> bool {
-        let writable = self.writable_drives(RecordKind::Object);
-        let Inner { entries, urgent } = &mut *self.under_replicated.0.lock();
-        let is_due = |state: &ReplicationState| {
+    pub(crate) fn prioritize_heal(
+        self: &Arc<Self>,
+        predicate: impl Fn(&ReplicationState) -> bool,
+    ) -> bool {
+        let mut writable = BTreeMap::new();
+        let Inner {
+            entries, urgent, ..
+        } = &mut *self.under_replicated.0.lock();
+        let mut is_due = |state: &ReplicationState| {
+            let writable = writable
+                .entry(state.slot)
+                .or_insert_with(|| self.set(state.slot).writable_drives(RecordKind::Object));
             !writable.without(state.drives).is_empty() && predicate(state)
         };
         // Refill only when empty, so that every key is tried once before any is retried.

@@ -3,16 +3,15 @@
 //! On many layouts a write needs every drive of its write set. A drive that stalls or keeps failing
 //! is therefore excluded from new write sets for a while, and new objects get more parity instead.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
-use parking_lot::RwLock;
 use quorum::{DriveMask, WritePolicy};
 use tokio::time::Instant;
-use types::{DataLocation, Geometry, NodeId, RecordHeader, RecordKind, StorageClass, WriteSet};
+use types::{DataLocation, Geometry, RecordHeader, RecordKind, StorageClass, WriteSet};
 
 use crate::error::Error;
 use crate::set::ErasureSet;
+use crate::set::rows::Row;
 
 /// How long status changes of remote drives may take to arrive.
 const DRIVE_STATUS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -23,50 +22,34 @@ pub(crate) const STALL_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a drive stays excluded after it last stalled or failed.
 const EXCLUSION_TTL: Duration = Duration::from_secs(10);
 
-/// The drives that are excluded from new write sets, with the time at which each exclusion ends.
-#[derive(Default)]
-pub(crate) struct Exclusions(RwLock<BTreeMap<usize, Instant>>);
-
-impl Exclusions {
-    /// Returns the drives that are excluded now.
-    pub(crate) fn current(&self) -> DriveMask {
-        let expiries = self.0.read();
-        let current = expiries.iter().filter(|(_, end)| **end > Instant::now());
-        current.map(|(drive_index, _)| *drive_index).collect()
-    }
-
-    /// Starts or prolongs the exclusion of these drives.
-    pub(crate) fn extend(&self, drives: DriveMask) {
-        let end = Instant::now() + EXCLUSION_TTL;
-        let expiries = drives.iter().map(|drive_index| (drive_index, end));
-        self.0.write().extend(expiries);
-    }
-}
-
-/// Groups a set's drives by node, given the node of each drive.
-pub(crate) fn group_by_node(nodes: &[NodeId]) -> Vec<DriveMask> {
-    let mut groups: BTreeMap<NodeId, DriveMask> = BTreeMap::new();
-    for (drive_index, node) in nodes.iter().enumerate() {
-        groups.entry(*node).or_default().insert(drive_index);
-    }
-    groups.into_values().collect()
-}
-
 impl ErasureSet {
+    /// Returns the geometry of a storage class with all drives healthy.
+    pub(super) fn configured_geometry(&self, class: StorageClass) -> Geometry {
+        let classes = self.classes.read();
+        match class {
+            StorageClass::Standard => classes.standard,
+            StorageClass::Reduced => classes.reduced,
+        }
+    }
+
     /// Returns the quorum rules of a storage class, and the drives that a new write may wait for.
     ///
+    /// The quorum covers the loss of the largest kind of domain that the writable drives allow.
     /// Exclusions are ignored if a write would be impossible or less durable with them.
-    fn write_plan(&self, class: StorageClass) -> (WritePolicy<'_>, DriveMask) {
-        let classes = *self.classes.read();
-        let policy = WritePolicy {
-            class: match class {
-                StorageClass::Standard => classes.standard,
-                StorageClass::Reduced => classes.reduced,
-            },
-            nodes: &self.nodes,
-        };
+    fn write_plan<'a>(&self, row: &'a Row, class: StorageClass) -> (WritePolicy<'a>, DriveMask) {
+        let class = self.configured_geometry(class);
         let writable = self.writable_drives(RecordKind::Object);
-        let responsive = writable.without(self.exclusions.current());
+        let mut wide = row
+            .wide_domains
+            .iter()
+            .map(|nodes| WritePolicy { class, nodes });
+        let policy = wide
+            .find(|policy| policy.can_write_safely(writable))
+            .unwrap_or(WritePolicy {
+                class,
+                nodes: &row.nodes,
+            });
+        let responsive = writable.without(self.excluded_drives());
         if responsive == writable || policy.can_write_safely(responsive) {
             (policy, responsive)
         } else {
@@ -74,10 +57,25 @@ impl ErasureSet {
         }
     }
 
+    /// Returns the drives that are excluded from new write sets.
+    pub(crate) fn excluded_drives(&self) -> DriveMask {
+        self.row().select(|_, member| member.slowness.is_excluded())
+    }
+
+    /// Starts or prolongs the exclusion of these drives.
+    pub(crate) fn extend_exclusions(&self, drives: DriveMask) {
+        for drive_index in drives.iter() {
+            self.drives[drive_index]
+                .member()
+                .slowness
+                .exclude_for(EXCLUSION_TTL);
+        }
+    }
+
     /// Returns the drives that are expected to store this record promptly.
     pub(crate) fn healthy_for(&self, header: &RecordHeader) -> DriveMask {
         if header.adds_shards() {
-            self.write_plan(header.class).1
+            self.write_plan(&self.row(), header.class).1
         } else {
             self.writable_drives(header.kind)
         }
@@ -85,25 +83,29 @@ impl ErasureSet {
 
     /// Returns the geometry for a new object of this class; parity grows while drives are offline.
     pub(crate) fn geometry(&self, class: StorageClass) -> Geometry {
-        let (policy, healthy) = self.write_plan(class);
+        let row = self.row();
+        let (policy, healthy) = self.write_plan(&row, class);
         policy.geometry(healthy)
     }
 
     /// Returns whether enough drives are healthy to commit a new object.
     pub(crate) fn can_write_objects(&self, class: StorageClass) -> bool {
-        let (policy, healthy) = self.write_plan(class);
+        let row = self.row();
+        let (policy, healthy) = self.write_plan(&row, class);
         policy.can_write(healthy)
     }
 
     /// Returns how many shards of this geometry a commit needs now.
     pub(crate) fn shard_quorum(&self, geometry: Geometry, class: StorageClass) -> usize {
-        let (policy, healthy) = self.write_plan(class);
+        let row = self.row();
+        let (policy, healthy) = self.write_plan(&row, class);
         policy.quorum(geometry, healthy)
     }
 
     /// Returns whether too few drives are healthy for this geometry, but enough for another.
     pub(crate) fn needs_reencoding(&self, geometry: Geometry, class: StorageClass) -> bool {
-        let (policy, healthy) = self.write_plan(class);
+        let row = self.row();
+        let (policy, healthy) = self.write_plan(&row, class);
         healthy.len() < policy.quorum(geometry, healthy) && policy.can_write(healthy)
     }
 
@@ -114,7 +116,8 @@ impl ErasureSet {
         ready: DriveMask,
     ) -> (RecordHeader, DriveMask) {
         let (write_set, healthy) = if header.adds_shards() {
-            let (policy, healthy) = self.write_plan(header.class);
+            let row = self.row();
+            let (policy, healthy) = self.write_plan(&row, header.class);
             (policy.write_set(header.geometry, healthy, ready), healthy)
         } else if header.location == DataLocation::File {
             (header.write_set, self.writable_drives(header.kind))
@@ -132,18 +135,19 @@ impl ErasureSet {
 
     /// Excludes drives from new write sets, if writes are equally durable without them.
     pub(crate) fn exclude(&self, drives: DriveMask, class: StorageClass) {
-        let (policy, healthy) = self.write_plan(class);
+        let row = self.row();
+        let (policy, healthy) = self.write_plan(&row, class);
         let drives = drives.intersection(healthy);
         if !policy.can_write_safely(healthy.without(drives)) {
             return;
         }
-        for drive_index in drives.without(self.exclusions.current()).iter() {
+        for drive_index in drives.without(self.excluded_drives()).iter() {
             tracing::warn!(
                 drive = self.endpoint(drive_index),
                 "drive is slow or failing; new objects get more parity until it recovers"
             );
         }
-        self.exclusions.extend(drives);
+        self.extend_exclusions(drives);
     }
 
     /// Waits briefly while too few drives accept new objects, because the return of a drive may not

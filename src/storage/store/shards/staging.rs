@@ -25,6 +25,7 @@ use crate::record::data_ids::DataIdGenerator;
 use crate::record::location::KeyLocation;
 use crate::record::metadata::{Extent, ObjectMetadata};
 use crate::set::ErasureSet;
+use crate::set::position::Position;
 use crate::set::stragglers::WaitBudget;
 use crate::shards::unstage::UnstageGuard;
 
@@ -88,6 +89,13 @@ impl Body for Bytes {
     }
 }
 
+/// An encoding that depends neither on the storage class nor on the health of the drives.
+#[derive(Clone, Copy)]
+pub(crate) struct FixedEncoding {
+    pub(crate) geometry: Geometry,
+    pub(crate) may_inline: bool,
+}
+
 impl ErasureSet {
     /// Reads and encodes a body, and stages its shard files unless it is inlined.
     pub(crate) async fn stage_body<B: Body>(
@@ -95,10 +103,14 @@ impl ErasureSet {
         loc: &KeyLocation,
         size: u64,
         class: StorageClass,
+        fixed: Option<FixedEncoding>,
         body: &mut B,
     ) -> Result<(StagedData, ObjectMetadata), WriteError<B::Error>> {
         self.wait_for_writable_drives(class).await;
-        let (geometry, block) = if loc.part == 0 {
+        let (geometry, block) = if let Some(fixed) = fixed {
+            let allocate = || self.allocate_inline_block(fixed.geometry, size);
+            (fixed.geometry, fixed.may_inline.then(allocate).flatten())
+        } else if loc.part == 0 {
             let geometry = self.geometry_for_size(self.geometry(class), size);
             (geometry, self.allocate_inline_block(geometry, size))
         } else {
@@ -365,8 +377,7 @@ impl ShardWriters {
         let mut opened: Vec<Option<Box<dyn ShardStager>>> =
             set.drives.iter().map(|_| None).collect();
         let mut budget = WaitBudget::new().with_quorum(set.shard_quorum(extent.geometry, class));
-        let open =
-            |drive: &Arc<dyn drive::Drive>| drive.stage(extent.data, Arc::clone(&record_key));
+        let open = |drive: &Position| drive.stage(extent.data, Arc::clone(&record_key));
         let opening = set.drives.iter().map(open);
         let ops = opening
             .zip(&mut opened)
@@ -374,7 +385,7 @@ impl ShardWriters {
                 *opened = opening.await.ok();
                 opened.is_some()
             });
-        budget.wait(&set.stragglers, ops, needed).await;
+        budget.wait(&set.stragglers(), ops, needed).await;
         let shard =
             |drive_index| placement::shard_on(u16::from(extent.rotation), drive_index, set.len());
         let writers = Self {
@@ -404,7 +415,7 @@ impl ShardWriters {
         let set = &*self.set;
         let full = &self.full;
         let ops = ops.map(|(index, (stage, frame))| append(stage, frame, set, index, full));
-        let stragglers = &self.set.stragglers;
+        let stragglers = &self.set.stragglers();
         let needed = self.needed;
         let succeeded = self.budget.wait(stragglers, ops, needed).await;
         for (drive_index, stage) in self.writers.iter_mut().enumerate() {
@@ -434,7 +445,7 @@ impl ShardWriters {
         };
         let writers = std::mem::take(&mut self.writers);
         let ops = writers.into_iter().enumerate().map(finish);
-        let stragglers = &self.set.stragglers;
+        let stragglers = &self.set.stragglers();
         let needed = self.needed;
         let ready = self.budget.wait(stragglers, ops, needed).await;
         if ready.len() < self.needed {

@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
-use drive::{Drive, RecordKey};
+use drive::RecordKey;
 use erasure::{Layout, ShardKey, StripeSpan};
 use futures_util::stream::{self, Stream, StreamExt};
 use parking_lot::Mutex;
@@ -16,6 +16,7 @@ use crate::error::Error;
 use crate::record::location::KeyLocation;
 use crate::record::metadata::{Extent, ObjectMetadata};
 use crate::set::ErasureSet;
+use crate::set::position::Position;
 use crate::shards::offload::poll_on_thread;
 use crate::shards::{ExtentReader, ShardReaders, Verification, inline};
 
@@ -55,7 +56,7 @@ pub struct StoredVersion {
 impl ErasureSet {
     /// Opens a reader on each drive. The files are not deleted while the readers exist.
     fn open_readers(&self, files: &Arc<[DataId]>) -> ShardReaders {
-        let open = |drive: &Arc<dyn Drive>| drive.read_shards(Arc::clone(files));
+        let open = |drive: &Position| drive.read_shards(Arc::clone(files));
         self.drives.iter().map(open).collect()
     }
 

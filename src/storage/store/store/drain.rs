@@ -10,12 +10,11 @@ use parking_lot::Mutex;
 use proto::Convert;
 use proto::forward::ForwardRequest;
 use tokio::time::{Instant, sleep};
-use types::BucketId;
+use types::{BucketId, SlotMask};
 
 use crate::error::{Cause, Error};
 use crate::protocol::codec::decode_response;
 use crate::protocol::messages::{ForwardedRequest, ForwardedResponse};
-use crate::record::location::SlotMask;
 use crate::set::fences::fence_earlier_leaseholders;
 use crate::store::Store;
 
@@ -66,16 +65,16 @@ impl Store {
     pub(crate) async fn drain_local(&self, bucket: BucketId) -> Result<SlotMask, Error> {
         let deadline = Instant::now() + DRAIN_TIMEOUT;
         let mut held = SlotMask::all();
-        let map = self.pools.snapshot();
-        for set in &self.pools.sets_in_use(&self.sets) {
-            held = held.and(fence_earlier_leaseholders(set).await);
+        let map = self.pool_map.snapshot();
+        for pool in &self.pools_in_use() {
+            held = held.and(fence_earlier_leaseholders(pool).await);
         }
         let prefix = bucket.as_u64().to_be_bytes();
         while self.active_writes.has_writes(bucket)
             || self
-                .sets
+                .pools
                 .iter()
-                .any(|set| set.leaseholder.is_prefix_locked(&prefix))
+                .any(|pool| pool.leaseholder.is_prefix_locked(&prefix))
         {
             if Instant::now() > deadline {
                 return Err(DRAIN_TIMED_OUT);
@@ -83,7 +82,7 @@ impl Store {
             sleep(POLL_INTERVAL).await;
         }
         // Another pool may have come into use meanwhile.
-        Ok(if self.pools.is_current(&map) {
+        Ok(if self.pool_map.is_current(&map) {
             held
         } else {
             SlotMask::default()

@@ -9,6 +9,7 @@ use drive::{
     Drive, DriveRecord, InlineFrames, MetaWrite, RecordKey, RecordsRequest, Status, VersionSelector,
 };
 use futures_util::future::{BoxFuture, join_all};
+use layout::{Admission, Layout};
 use types::{BucketId, Epoch, ObjectKey};
 
 use crate::commit::send_watermarks;
@@ -21,40 +22,107 @@ use crate::store::Store;
 /// One drive's records of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DriveInspection {
-    /// The index of the set among all sets, and the drive index.
-    pub drive: (usize, usize),
+    /// The pool, and the number of the drive in it.
+    pub drive: (u16, u16),
     /// A description of each record, without object data, or the drive's error.
     pub records: Result<Vec<String>, String>,
 }
 
 impl Store {
-    /// Returns the number of offline drives.
+    /// Returns the number of offline drives that hold a position.
     pub fn offline_drive_count(&self) -> usize {
-        self.sets.iter().map(|set| set.offline_count()).sum()
+        self.pools.iter().map(|pool| pool.offline_drives()).sum()
     }
 
-    /// Returns the number of drives that are offline or rebuilding.
+    /// Returns the number of drives with a position that is offline or rebuilding.
     pub fn non_voting_drive_count(&self) -> usize {
-        let sets = self.sets.iter();
-        sets.map(|set| set.len() - set.voting_drives().len()).sum()
+        self.pools.iter().map(|pool| pool.non_voting_drives()).sum()
     }
 
-    /// Returns the ID of each erasure set: `pool << 16 | index in the pool`.
-    pub fn set_ids(&self) -> Vec<usize> {
-        self.sets.iter().map(|set| set.global_id).collect()
+    /// Returns the numbers of this process's pools.
+    pub fn pool_ids(&self) -> Vec<u16> {
+        self.pools.iter().map(|pool| pool.id).collect()
     }
 
-    /// Like [`Self::set_ids`], without the sets of pools that cannot contain data.
-    pub fn used_set_ids(&self) -> Vec<usize> {
-        let used = self.pools.sets_in_use(&self.sets);
-        used.iter().map(|set| set.global_id).collect()
+    /// Returns the ID of each partition: `pool << 16 | index in the pool`. A partition is a group of
+    /// slots that one node scrubs or scans for lifecycle rules.
+    pub fn partition_ids(&self) -> Vec<usize> {
+        self.pools
+            .iter()
+            .flat_map(|pool| pool.partition_ids())
+            .collect()
     }
 
-    /// Makes listings fail instead of presuming an undecidable record, for `delay` after a set lost
+    /// Like [`Self::partition_ids`], without the pools that cannot contain data.
+    pub fn used_partition_ids(&self) -> Vec<usize> {
+        self.pools_in_use()
+            .iter()
+            .flat_map(|pool| pool.partition_ids())
+            .collect()
+    }
+
+    /// Returns the number of slots in which the drive at `(pool, set, index)` holds a position.
+    pub fn slots_on_drive(&self, (pool, set, index): (u16, u16, u8)) -> usize {
+        self.pool(pool).map_or(0, |pool| {
+            let number = usize::from(set) * pool.width() + usize::from(index);
+            pool.rows
+                .table()
+                .drives
+                .get(number)
+                .map_or(0, |holder| holder.slots.len())
+        })
+    }
+
+    /// Supplies a drive that was added at runtime. Repeated calls have no effect.
+    pub fn attach_drive(&self, pool: u16, number: u16, drive: Arc<dyn Drive>) {
+        if let Ok(pool) = self.pool(pool) {
+            pool.member(number).attach(drive);
+        }
+    }
+
+    /// Returns a local drive in the only form in which other nodes may use it. It rejects requests
+    /// from outdated rows, and records changes during a move (commit rule 12, moves).
+    pub fn export_drive(&self, pool: u16, number: u16) -> Option<Arc<dyn Drive>> {
+        Some(self.pool(pool).ok()?.member(number))
+    }
+
+    /// Applies the layouts of pools, each with the admissions of its drives.
+    ///
+    /// `apply_grants` must apply the leases of the same cluster state. It runs after requests have
+    /// switched to the new rows, because a new lease must not reach the old ones. It runs before
+    /// fences rise, because that would revive a lease that has ended.
+    pub fn apply_layouts(
+        &self,
+        layouts: &[(u16, &Layout, Vec<Admission>)],
+        apply_grants: impl FnOnce(),
+    ) {
+        let known = || {
+            layouts.iter().filter_map(|(id, layout, admissions)| {
+                Some((
+                    self.pool(*id)
+                        .ok()
+                        .filter(|pool| pool.width() == usize::from(layout.width))?,
+                    layout,
+                    admissions,
+                ))
+            })
+        };
+        known().for_each(|(pool, layout, _)| pool.route_by(layout));
+        apply_grants();
+        for (pool, layout, admissions) in known() {
+            for (slot, row) in layout.slots() {
+                pool.leaseholder
+                    .admit(slot, Epoch::from_u64(row.effective_fence(admissions)));
+            }
+            pool.gate.enforce(layout);
+        }
+    }
+
+    /// Makes listings fail instead of presuming an undecidable record, for `delay` after a pool lost
     /// or regained its majority of online drives (decision 0053).
     pub fn delay_presumed_listings(&self, delay: Duration) {
-        for set in &self.sets {
-            set.presumption_delay.set(delay);
+        for pool in &self.pools {
+            pool.presumption_delay.set(delay);
         }
     }
 
@@ -67,7 +135,7 @@ impl Store {
                 value: Some(value.into()),
             };
             // The remaining space of a full drive is reserved for essential data.
-            let drives = self.sets.iter().flat_map(|set| &set.drives);
+            let drives = self.pools.iter().flat_map(|pool| pool.members());
             let drives = drives.filter(|drive| drive.status() != Status::Full);
             let replies = drives.map(|drive| drive.meta_write(vec![write.clone()]));
             let results = join_all(replies).await;
@@ -82,7 +150,7 @@ impl Store {
     pub fn load_checkpoint_copies<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Vec<Bytes>> {
         Box::pin(async move {
             let mut values = Vec::new();
-            for drive in self.sets.iter().flat_map(|set| &set.drives) {
+            for drive in self.pools.iter().flat_map(|pool| pool.members()) {
                 let found = drive
                     .meta_scan(Bytes::copy_from_slice(name.as_bytes()))
                     .await;
@@ -98,18 +166,21 @@ impl Store {
     /// Call it before the drives close: a record that is not marked committed needs a write quorum
     /// of drives to be read.
     pub fn flush_watermarks(&self) {
-        self.sets.iter().for_each(|set| send_watermarks(set));
+        self.pools.iter().for_each(|pool| send_watermarks(pool));
     }
 
-    /// Applies a drive admission, whose Raft entry is the set's new membership index.
+    /// Applies a drive admission, whose Raft entry is the new membership index of the drive's rows.
     ///
     /// An empty or damaged drive is rebuilt under this index before it counts toward quorum (commit
-    /// rule 10, drive admission). All earlier grants must already have been applied with
-    /// [`Store::grant`] and [`Store::observe_remote_grant`].
-    pub fn admit_drive(&self, pool: u16, set: u16, membership: Epoch) {
-        let set = self.pools.set_index(pool, set);
-        if let Some(set) = set.and_then(|set| self.sets.get(set)) {
-            set.leaseholder.admit(membership);
+    /// rule 10, drive admission). All earlier grants and layouts must already have been applied.
+    pub fn admit_drive(&self, pool: u16, drive: u16, membership: Epoch) {
+        if let Ok(pool) = self.pool(pool)
+            && let Some(holder) = pool.rows.table().drives.get(usize::from(drive))
+        {
+            holder
+                .slots
+                .iter()
+                .for_each(|slot| pool.leaseholder.admit(slot, membership));
         }
     }
 
@@ -131,28 +202,23 @@ impl Store {
 
     /// Returns the highest log position that a drive is known to have reached. A drive that returns
     /// with a lower one has lost acknowledged writes.
-    pub fn known_log_position(&self, set: usize, drive_index: usize) -> u64 {
-        let Some(set) = self.sets.get(set) else {
-            return 0;
-        };
-        set.merge_peer_log_positions();
-        let known = set.log_positions().into_iter();
-        let known = known.filter(|(index, _)| usize::from(*index) == drive_index);
-        known.map(|(_, position)| position).max().unwrap_or(0)
+    pub fn known_log_position(&self, pool: u16, drive: u16) -> u64 {
+        self.pool(pool).map_or(0, |pool| {
+            let member = pool.member(drive);
+            pool.merge_peer_log_positions();
+            member.known_log_position()
+        })
     }
 
     /// Handles the return of an offline drive by requesting a heal scan for the writes that it
     /// missed.
-    pub fn on_drive_reattached(&self, set: usize, drive_index: usize) {
-        if let Some(set) = self.sets.get(set) {
-            let drive = set.drives.get(drive_index);
-            set.record_log_position(
-                drive_index,
-                drive.map_or(0, |drive| drive.log_positions().0),
-            );
-            set.merge_peer_log_positions();
+    pub fn on_drive_reattached(&self, pool: u16, drive: u16) {
+        if let Ok(pool) = self.pool(pool) {
+            let member = pool.member(drive);
+            member.record_log_position(member.log_positions().0);
+            pool.merge_peer_log_positions();
             // Even after a short outage, heal queue entries from that time may have been dropped.
-            set.heal_queue.request_scan();
+            pool.heal_queue.request_scan();
         }
     }
 
@@ -172,9 +238,11 @@ impl Store {
             let loc = KeyLocation::new(RecordKey::object(bucket, key), &location, 0);
             let (set, target) = self.candidate_sets(&location)?;
             let queries = [Some(set), target].into_iter().flatten().flat_map(|set| {
-                let drives = set.drives.iter().enumerate();
-                drives
-                    .map(move |(drive_index, drive)| ((set.number, drive_index), Arc::clone(drive)))
+                Vec::from_iter(
+                    set.drives
+                        .iter()
+                        .map(|drive| ((set.id, drive.member().number), drive.clone())),
+                )
             });
             let queries = queries.map(|(position, drive)| {
                 let request = RecordsRequest {
@@ -183,6 +251,7 @@ impl Store {
                     record_key: Arc::clone(&loc.record_key),
                     selector: VersionSelector::All,
                     frames: InlineFrames::All,
+                    membership: Epoch::default(),
                 };
                 async move {
                     let records = drive.read_records(request).await;

@@ -19,6 +19,7 @@ use crate::protocol::UNEXPECTED_MESSAGE;
 use crate::protocol::messages::{ExpiryWindow, ForwardedResponse, KeyOp};
 use crate::protocol::write::Versioning;
 use crate::record::location::KeyLocation;
+use crate::set::pool::PoolPart;
 use crate::set::{DriveResponses, ErasureSet};
 use crate::store::Store;
 use crate::store::multipart::listing::UploadsRequest;
@@ -214,17 +215,25 @@ impl<'a> Expirer<'a> {
     /// Returns the time for evaluating rules: one that the clocks of most nodes have reached.
     /// Returns `None` if too few nodes are online.
     pub fn clock(self) -> Option<Clock> {
-        self.store.sets.first()?.lifecycle_clock()
+        self.store
+            .pools
+            .first()?
+            .set(Slot::new(0))
+            .lifecycle_clock()
     }
 
-    /// Returns the cluster-wide IDs of the sets that this process must scan.
+    /// Returns the cluster-wide IDs of the partitions that this process must scan.
     ///
-    /// Each set belongs to the leaseholder of one fixed slot, so it has one scanner, and another
+    /// Each belongs to the leaseholder of one fixed slot, so it has one scanner, and another
     /// node takes over after a failure.
     pub fn assigned_sets(self) -> Vec<usize> {
-        let sets = self.store.pools.sets_in_use(&self.store.sets).into_iter();
-        let assigned = sets.filter(|set| set.leaseholder.holds(scanner_slot(set.global_id)));
-        assigned.map(|set| set.global_id).collect()
+        let pools = self.store.pools_in_use().into_iter();
+        pools
+            .flat_map(|pool| {
+                pool.partition_ids()
+                    .filter(move |id| pool.leaseholder.holds(scanner_slot(*id)))
+            })
+            .collect()
     }
 
     /// Evaluates the next page of a scan. Changes nothing.
@@ -257,13 +266,13 @@ impl<'a> Expirer<'a> {
     async fn list_sets<T, F>(
         self,
         scan: &ExpiryScan,
-        list: impl Fn(Vec<Arc<ErasureSet>>) -> F,
+        list: impl Fn(Vec<PoolPart>) -> F,
     ) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,
     {
         match scan.set {
-            Some(id) => list(vec![Arc::clone(self.store.set_by_id(id)?)]).await,
+            Some(id) => list(vec![self.store.partition(id)?]).await,
             None => self.store.list_across_pools(list).await,
         }
     }
@@ -326,7 +335,7 @@ impl<'a> Expirer<'a> {
             requests: Vec::new(),
         };
         if is_long {
-            match Box::pin(due.evaluate_windows(set, &loc, &evaluation)).await {
+            match Box::pin(due.evaluate_windows(&set, &loc, &evaluation)).await {
                 Ok(Some(len)) => return Ok((len, due.unless_empty())),
                 Ok(None) | Err(UNDECIDABLE) => headers = set.listed_versions(&loc).await?,
                 Err(error) => return Err(error),
@@ -335,7 +344,7 @@ impl<'a> Expirer<'a> {
             due.requests.clear();
         }
         let versions = EvaluatedVersions::whole(headers);
-        due.evaluate(set, &loc, &evaluation, &versions, None)
+        due.evaluate(&set, &loc, &evaluation, &versions, None)
             .await?;
         Ok((versions.headers.len(), due.unless_empty()))
     }
@@ -403,7 +412,7 @@ impl<'a> Expirer<'a> {
             // Each request makes at least one change, unless none is due any more.
             for _ in 0..changes {
                 let op = KeyOp::Expire(window.clone());
-                match self.store.dispatch(set, &loc, op).await? {
+                match self.store.dispatch(&set, &loc, op).await? {
                     ForwardedResponse::Expired(true) => {}
                     ForwardedResponse::Expired(false) => break,
                     _ => return Err(UNEXPECTED_MESSAGE),
@@ -416,9 +425,9 @@ impl<'a> Expirer<'a> {
 
 /// Returns the slot whose leaseholder scans a set. The stride is near the golden section of the
 /// slots, so that consecutive sets get different nodes.
-fn scanner_slot(global_id: usize) -> Slot {
-    let pool = global_id >> 16;
-    let index = global_id & 0xffff;
+fn scanner_slot(partition: usize) -> Slot {
+    let pool = partition >> 16;
+    let index = partition & 0xffff;
     let slot = (pool * 101 + index) * 633 % usize::from(Slot::COUNT);
     Slot::new(slot as u16)
 }

@@ -17,6 +17,7 @@ use crate::heal::forward::serve_heal;
 use crate::heal::rebuild::repair_queue;
 use crate::heal::{HealMode, heal, heal_and_report};
 use crate::multipart::SetUploads;
+use crate::parity::serve_parity_change;
 use crate::protocol::UNEXPECTED_MESSAGE;
 use crate::protocol::codec::{decode_response, encode_response};
 use crate::protocol::messages::{ForwardedRequest, ForwardedResponse, KeyOp};
@@ -77,7 +78,7 @@ impl ErasureSet {
     /// Encodes an operation on a key of this set.
     fn encode_request(&self, loc: &KeyLocation, op: &KeyOp) -> ForwardRequest {
         let request = ForwardedRequest::KeyOp {
-            set: self.global_id,
+            set: self.id.into(),
             record_key: Arc::clone(&loc.record_key),
             op: op.clone(),
         };
@@ -175,6 +176,11 @@ impl ErasureSet {
                 resolve_damage(self, &loc, resolution).await?;
                 ForwardedResponse::Done
             }
+            KeyOp::ChangeParity {
+                version,
+                limits,
+                is_resumed,
+            } => serve_parity_change(self, loc, *version, *limits, *is_resumed).await?,
             KeyOp::Heal(request) => serve_heal(self, record_key, loc.slot, *request).await?,
         })
     }
@@ -255,9 +261,9 @@ impl Store {
                 set,
                 record_key,
                 op,
-            }) => match self.local_set_index(set) {
-                Some(set) => self.execute(set, &record_key, &op).await,
-                None => Err(UNEXPECTED_MESSAGE),
+            }) => match self.pool(set) {
+                Ok(pool) => self.execute(pool.number, &record_key, &op).await,
+                Err(_) => Err(UNEXPECTED_MESSAGE),
             },
             Some(ForwardedRequest::Drain(bucket)) => self
                 .drain_local(bucket)
@@ -266,9 +272,9 @@ impl Store {
             Some(ForwardedRequest::ListUnhealedKeys(start)) => Ok(ForwardedResponse::UnhealedKeys(
                 self.healer().local_unhealed_keys(&start),
             )),
-            Some(ForwardedRequest::RepairQueue(set)) => match self.set_by_id(set) {
-                Ok(set) => Ok(ForwardedResponse::QueueCoverage(
-                    Box::pin(repair_queue(set, &self.queue)).await,
+            Some(ForwardedRequest::RepairQueue(pool)) => match self.pool(pool) {
+                Ok(pool) => Ok(ForwardedResponse::QueueCoverage(
+                    Box::pin(repair_queue(pool, &self.queue)).await,
                 )),
                 Err(error) => Err(error),
             },
@@ -301,8 +307,12 @@ impl Store {
     ) -> ForwardResult {
         let located = locate_record(self.deployment, record_key);
         let (bucket, key, location) = located.ok_or(Error::Damaged)?;
-        let set = self.sets.get(number).ok_or(UNEXPECTED_MESSAGE)?;
         if op.targets_specific_set() {
+            let set = self
+                .pools
+                .get(number)
+                .ok_or(UNEXPECTED_MESSAGE)?
+                .set(location.slot);
             return if set.leaseholder.holds(location.slot) {
                 set.execute(record_key, op).await
             } else {

@@ -6,23 +6,23 @@ use std::time::Duration;
 
 use drive::{KeySpace, RecordKey};
 use futures_util::future::BoxFuture;
+use layout::PositionState;
 use proto::Convert;
-use quorum::DriveMask;
-use types::{BucketId, ObjectKey};
+use types::{BucketId, ObjectKey, SlotMask};
 
 use crate::error::{Cause, Error};
 use crate::heal::HealMode;
 use crate::heal::damage::damaged_versions;
 use crate::heal::forward::{heal_on_leaseholder, heal_tracked};
-use crate::heal::rebuild::{Rebuild, local_rebuilding_drives, verified_drives};
+use crate::heal::rebuild::{Rebuild, verified_drives};
 use crate::heal::scan::HealScan;
 use crate::heal::scrub::Scrub;
 use crate::protocol::codec::decode_response;
 use crate::protocol::heal::{DamagedVersion, HealDepth, KeyHealReport, Resolution, VerifiedDrive};
 use crate::protocol::messages::{ForwardedRequest, ForwardedResponse, KeyOp};
 use crate::record::location::locate_record;
-use crate::set::ErasureSet;
 use crate::set::heal_queue::QueuedHeal;
+use crate::set::pool::Pool;
 use crate::set::unhealed::{decode_entry, encode_checkpoint};
 use crate::store::Store;
 
@@ -32,7 +32,7 @@ const HEAL_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The maximum number of keys that one call of [`Healer::unhealed_keys`] returns.
 const UNHEALED_PAGE_LEN: usize = 64;
 /// The checkpoint that persists the unhealed keys. Each entry is
-/// `set (4) ‖ length (2) ‖ record key`, big endian.
+/// `pool (4) ‖ length (2) ‖ record key`, big endian.
 const UNHEALED_CHECKPOINT: &str = "store/unhealed";
 
 /// Keys in index order: by bucket ID, then by name.
@@ -47,27 +47,25 @@ pub struct Healer<'a> {
 impl<'a> Healer<'a> {
     /// Returns the number of keys that are queued for heal or being healed.
     pub fn queue_len(self) -> usize {
-        self.store.sets.iter().map(|set| set.heal_queue.len()).sum()
+        self.store
+            .pools
+            .iter()
+            .map(|pool| pool.heal_queue.len())
+            .sum()
     }
 
     /// Returns whether no drive is offline or rebuilding.
     pub fn has_all_drives(self) -> bool {
-        let sets = self.store.pools.sets_in_use(&self.store.sets);
-        sets.iter()
-            .all(|set| set.offline_count() == 0 && !set.has_rebuilding_drive())
+        let pools = self.store.pools_in_use();
+        pools.iter().all(|pool| pool.non_voting_drives() == 0)
     }
 
     /// Returns whether heal work is pending, a drive is offline or a slot is unverified, regardless
     /// of the result of the last heal scan.
     pub fn is_degraded(self) -> bool {
         let is_degraded =
-            |set: &Arc<ErasureSet>| set.heal_queue.has_pending_work() || set.offline_count() > 0;
-        self.store
-            .pools
-            .sets_in_use(&self.store.sets)
-            .iter()
-            .any(is_degraded)
-            || !self.all_slots_verified()
+            |pool: &Arc<Pool>| pool.heal_queue.has_pending_work() || pool.offline_drives() > 0;
+        self.store.pools_in_use().iter().any(is_degraded) || !self.all_slots_verified()
     }
 
     /// Returns whether a heal scan has found every slot healthy since it was granted to this
@@ -76,16 +74,17 @@ impl<'a> Healer<'a> {
     /// Until then, keys that the previous leaseholder had queued for heal or was committing may be
     /// degraded.
     pub fn all_slots_verified(self) -> bool {
-        let used = self.store.pools.sets_in_use(&self.store.sets);
-        used.iter().all(|set| set.leaseholder.all_slots_verified())
+        let used = self.store.pools_in_use();
+        used.iter()
+            .all(|pool| pool.leaseholder.all_slots_verified())
     }
 
     /// Makes [`Self::all_slots_verified`] false until heal scans have found every slot healthy again.
     pub fn reverify_slots(self) {
         self.store
-            .sets
+            .pools
             .iter()
-            .for_each(|set| set.leaseholder.clear_verified());
+            .for_each(|pool| pool.leaseholder.clear_verified());
     }
 
     /// Heals all versions of one object.
@@ -102,7 +101,7 @@ impl<'a> Healer<'a> {
     ) -> BoxFuture<'a, Result<KeyHealReport, Error>> {
         Box::pin(async move {
             let (loc, set) = self.store.locate_object(bucket, key).await?;
-            heal_on_leaseholder(set, &loc, depth, HealMode::Repair).await
+            heal_on_leaseholder(&set, &loc, depth, HealMode::Repair).await
         })
     }
 
@@ -115,22 +114,22 @@ impl<'a> Healer<'a> {
     ) -> BoxFuture<'a, Result<KeyHealReport, Error>> {
         Box::pin(async move {
             let (loc, set) = self.store.locate_object(bucket, key).await?;
-            heal_on_leaseholder(set, &loc, depth, HealMode::DryRun).await
+            heal_on_leaseholder(&set, &loc, depth, HealMode::DryRun).await
         })
     }
 
     /// Waits until a key is queued for heal.
     pub fn wait_for_work(self) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            let has_work = |set: &Arc<ErasureSet>| {
-                set.heal_queue.has_queued() || set.under_replicated.any_urgent()
+            let has_work = |pool: &Arc<Pool>| {
+                pool.heal_queue.has_queued() || pool.under_replicated.any_urgent()
             };
-            while !self.store.sets.iter().any(has_work) {
+            while !self.store.pools.iter().any(has_work) {
                 let notifications = self
                     .store
-                    .sets
+                    .pools
                     .iter()
-                    .map(|set| Box::pin(set.heal_queue.notified()));
+                    .map(|pool| Box::pin(pool.heal_queue.notified()));
                 futures_util::future::select_all(notifications).await;
             }
         })
@@ -140,25 +139,28 @@ impl<'a> Healer<'a> {
     /// fully healed now is left to a heal scan.
     pub fn heal_next(self) -> BoxFuture<'a, Option<Result<KeyHealReport, Error>>> {
         Box::pin(async move {
-            for set in &self.store.sets {
-                if let Some((record_key, slot)) = set.under_replicated.take_urgent() {
-                    return Some(heal_tracked(set, &record_key, slot, HealDepth::Records).await);
+            for pool in &self.store.pools {
+                if let Some((record_key, slot)) = pool.under_replicated.take_urgent() {
+                    return Some(
+                        heal_tracked(&pool.set(slot), &record_key, slot, HealDepth::Records).await,
+                    );
                 }
             }
-            for set in &self.store.sets {
-                while let Some((hint, depth)) = set.heal_queue.pop() {
+            for pool in &self.store.pools {
+                while let Some((hint, depth)) = pool.heal_queue.pop() {
                     let QueuedHeal {
                         record_key, slot, ..
                     } = &hint;
                     // An offline drive cannot receive its missing record until it returns.
-                    if depth == HealDepth::Records && set.offline_count() > 0 {
-                        set.heal_queue.request_scan();
+                    if depth == HealDepth::Records && pool.set(*slot).offline_count() > 0 {
+                        pool.heal_queue.request_scan();
                         continue;
                     }
-                    let report = heal_tracked(set, record_key, *slot, depth).await;
-                    let is_remote = !set.leaseholder.holds(*slot);
+                    let report = heal_tracked(&pool.set(*slot), record_key, *slot, depth).await;
+                    let is_remote = !pool.leaseholder.holds(*slot);
                     if is_remote && depth == HealDepth::Shards {
-                        set.record_remote_heal_result(record_key, &report);
+                        pool.set(*slot)
+                            .record_remote_heal_result(record_key, &report);
                     }
                     match &report {
                         Ok(report) if report.clean => {}
@@ -166,9 +168,9 @@ impl<'a> Healer<'a> {
                             // Requeue it, because the local heal scan skips the slots of other
                             // nodes.
                             tokio::time::sleep(HEAL_RETRY_DELAY).await;
-                            set.heal_queue.push(record_key, *slot, depth);
+                            pool.heal_queue.push(record_key, *slot, depth);
                         }
-                        _ => set.heal_queue.request_scan(),
+                        _ => pool.heal_queue.request_scan(),
                     }
                     return Some(report);
                 }
@@ -183,11 +185,11 @@ impl<'a> Healer<'a> {
     pub fn take_scan_due(self) -> bool {
         let due = self
             .store
-            .sets
+            .pools
             .iter()
-            .filter(|set| set.heal_queue.take_scan_request());
-        let used = self.store.pools.sets_in_use(&self.store.sets);
-        due.count() > 0 || used.iter().any(|set| set.leaseholder.is_heal_scan_due())
+            .filter(|pool| pool.heal_queue.take_scan_request());
+        let used = self.store.pools_in_use();
+        due.count() > 0 || used.iter().any(|pool| pool.leaseholder.is_heal_scan_due())
     }
 
     /// Creates a scan that compares every key in the slots that this process holds.
@@ -195,11 +197,11 @@ impl<'a> Healer<'a> {
     /// A scan that resumes from the `position` of an earlier one repairs keys, but is never complete.
     pub fn scan(self, position: Option<&[u8]>) -> HealScan {
         let store = self.store;
-        let used = store.pools.sets_in_use(&store.sets);
-        let needed = used.iter().map(|set| set.number).collect();
+        let used = store.pools_in_use();
+        let needed = used.iter().map(|pool| pool.number).collect();
         HealScan::new(
             store.deployment,
-            &store.sets,
+            &store.pools,
             needed,
             &store.queue,
             position,
@@ -214,38 +216,51 @@ impl<'a> Healer<'a> {
         self.scan(position).changes_only()
     }
 
-    /// Creates a scrub of one of [`Store::set_ids`]. It resumes from the `position` of an earlier
-    /// scrub, if one is given.
-    pub fn scrub(self, set: usize, position: Option<&[u8]>) -> Option<Scrub> {
-        Some(Scrub::new(self.store.set_by_id(set).ok()?, position))
+    /// Creates a scrub of one of [`Store::partition_ids`]. It resumes from the `position` of an
+    /// earlier scrub, if one is given.
+    pub fn scrub(self, partition: usize, position: Option<&[u8]>) -> Option<Scrub> {
+        Some(Scrub::new(self.store.partition(partition).ok()?, position))
     }
 
-    /// Returns the number of offline drives in one of [`Store::set_ids`].
-    pub fn offline_drives_in(self, set: usize) -> usize {
+    /// Returns the number of offline drives that hold a position in a pool.
+    pub fn offline_drives_in(self, pool: u16) -> usize {
         self.store
-            .set_by_id(set)
-            .map_or(0, |set| set.offline_count())
+            .pool(pool)
+            .map_or(0, |pool| pool.offline_drives())
     }
 
-    /// Returns whether this node has a drive in the set whose rebuild is not complete.
-    pub fn needs_rebuild(self, set: usize) -> bool {
-        self.store.set_by_id(set).is_ok_and(|set| {
-            local_rebuilding_drives(set).any(|(drive_index, _)| !set.is_rebuilt(drive_index))
-        })
+    /// Returns whether this node has a position in the pool whose rebuild is not complete.
+    pub fn needs_rebuild(self, pool: u16) -> bool {
+        self.store
+            .pool(pool)
+            .is_ok_and(|pool| !pool.rebuild_status().1.is_empty())
     }
 
-    /// Creates the rebuild of this node's rebuilding drives in one of [`Store::set_ids`]. It resumes
-    /// from the `position` of an earlier rebuild, if one is given.
-    pub fn rebuild(self, set: usize, position: Option<&[u8]>) -> Option<Rebuild> {
-        let set = self.store.set_by_id(set).ok()?;
-        Some(Rebuild::new(set, &self.store.queue, position))
+    /// Returns the number of slots in which this node has a rebuilding position.
+    pub fn rebuilding_slots(self, pool: u16) -> usize {
+        let positions = self
+            .store
+            .pool(pool)
+            .into_iter()
+            .flat_map(|pool| pool.rebuilding_positions());
+        SlotMask::from_iter(positions.map(|position| position.slot)).len()
+    }
+
+    /// Creates the rebuild of those positions. It resumes from the `position` of an earlier rebuild,
+    /// if one is given.
+    pub fn rebuild(self, pool: u16, position: Option<&[u8]>) -> Option<Rebuild> {
+        Some(Rebuild::new(
+            self.store.pool(pool).ok()?,
+            &self.store.queue,
+            position,
+        ))
     }
 
     /// Returns this node's drives whose rebuild is complete. They may count toward quorum (commit
     /// rule 10, drive admission).
     pub fn verified_drives(self) -> Vec<VerifiedDrive> {
-        let sets = self.store.sets.iter();
-        sets.flat_map(|set| verified_drives(set)).collect()
+        let pools = self.store.pools.iter();
+        pools.flat_map(|pool| verified_drives(pool)).collect()
     }
 
     /// Returns the next keys that heal could not repair, on any live node. Empty at the end.
@@ -277,8 +292,8 @@ impl<'a> Healer<'a> {
     }
 
     pub(crate) fn local_unhealed_keys(self, start: &[u8]) -> Vec<Arc<RecordKey>> {
-        let sets = self.store.sets.iter();
-        let all = sets.flat_map(|set| set.unhealed.objects_from(start, UNHEALED_PAGE_LEN));
+        let pools = self.store.pools.iter();
+        let all = pools.flat_map(|pool| pool.unhealed.objects_from(start, UNHEALED_PAGE_LEN));
         let sorted: BTreeSet<_> = all.map(Arc::new).collect();
         sorted.into_iter().take(UNHEALED_PAGE_LEN).collect()
     }
@@ -292,7 +307,7 @@ impl<'a> Healer<'a> {
     ) -> BoxFuture<'a, Result<Vec<DamagedVersion>, Error>> {
         Box::pin(async move {
             let (loc, set) = self.store.locate_object(bucket, key).await?;
-            damaged_versions(set, &loc, depth).await
+            damaged_versions(&set, &loc, depth).await
         })
     }
 
@@ -311,29 +326,26 @@ impl<'a> Healer<'a> {
         Box::pin(async move {
             let (loc, set) = self.store.locate_object(bucket, key).await?;
             let op = KeyOp::ResolveDamage(Box::new(resolution));
-            self.store.dispatch(set, &loc, op).await.map(drop)
+            self.store.dispatch(&set, &loc, op).await.map(drop)
         })
     }
 
     /// Returns whether stopping some drives would make a version that this process committed
     /// unreadable, and prioritises the heal of such versions.
     ///
-    /// `is_stopping` receives a set index and a drive index.
-    pub fn depends_on_drives(self, is_stopping: impl Fn(usize, usize) -> bool) -> bool {
-        let depends = |set: &&Arc<ErasureSet>| {
-            let stays = |drive_index: &usize| {
-                !is_stopping(set.number, *drive_index) && !set.is_offline(*drive_index)
+    /// `is_stopping` receives a pool and a drive number.
+    pub fn depends_on_drives(self, is_stopping: impl Fn(u16, u16) -> bool) -> bool {
+        let depends = |pool: &&Arc<Pool>| {
+            let remaining = |slot| {
+                pool.rows.row(slot).select(|state, member| {
+                    state != PositionState::Vacant
+                        && !member.is_offline()
+                        && !is_stopping(pool.id, member.number)
+                })
             };
-            let remaining: DriveMask = (0..set.len()).filter(stays).collect();
-            set.prioritize_heal(|state| !state.is_readable_from(remaining))
+            pool.prioritize_heal(|state| !state.is_readable_from(remaining(state.slot)))
         };
-        self.store
-            .pools
-            .sets_in_use(&self.store.sets)
-            .iter()
-            .filter(depends)
-            .count()
-            > 0
+        self.store.pools_in_use().iter().filter(depends).count() > 0
     }
 
     /// Returns whether any under-replicated version can be healed now, and prioritises it. A
@@ -342,13 +354,13 @@ impl<'a> Healer<'a> {
         self.depends_on_drives(|_, _| true)
     }
 
-    /// Returns for each set how many fewer drive failures its weakest version tolerates than a
+    /// Returns for each pool how many fewer drive failures its weakest version tolerates than a
     /// complete one, as far as this process's writes and heal scans have shown.
-    pub fn missing_shards(self) -> Vec<usize> {
+    pub fn missing_shards(self) -> Vec<(u16, usize)> {
         self.store
-            .sets
+            .pools
             .iter()
-            .map(|set| set.missing_shards())
+            .map(|pool| (pool.id, pool.missing_shards()))
             .collect()
     }
 
@@ -356,9 +368,9 @@ impl<'a> Healer<'a> {
     /// leaseholders may have healed some of them. Versions from the last minute stay tracked.
     pub fn clear_under_replicated(self) {
         self.store
-            .sets
+            .pools
             .iter()
-            .for_each(|set| set.under_replicated.retain_recent());
+            .for_each(|pool| pool.under_replicated.retain_recent());
     }
 
     /// Loads the unhealed keys that an earlier process saved, and returns the checkpoint for
@@ -376,8 +388,8 @@ impl<'a> Healer<'a> {
             for list in &lists {
                 let mut rest = list.as_ref();
                 while let Some((number, record_key)) = decode_entry(&mut rest) {
-                    if let Some(set) = self.store.sets.iter().find(|set| set.global_id == number) {
-                        set.unhealed.mark_unrepaired(&record_key);
+                    if let Ok(pool) = self.store.pool(number) {
+                        pool.unhealed.mark_unrepaired(&record_key);
                     }
                 }
             }
@@ -390,9 +402,9 @@ impl<'a> Healer<'a> {
         Box::pin(async move {
             let lists = self
                 .store
-                .sets
+                .pools
                 .iter()
-                .map(|set| (set.global_id, &set.unhealed));
+                .map(|pool| (usize::from(pool.id), &pool.unhealed));
             let current = encode_checkpoint(&lists.collect::<Vec<_>>());
             if current != *checkpoint {
                 self.store
@@ -408,30 +420,26 @@ impl<'a> Healer<'a> {
     ///
     /// Sets with an offline drive are omitted. The drive's return triggers another heal scan.
     pub fn queue_remote_unhealed(self) {
-        for set in self
-            .store
-            .sets
-            .iter()
-            .filter(|set| set.offline_count() == 0)
-        {
-            let names = set.unhealed.keys();
+        for pool in &self.store.pools {
+            let names = pool.unhealed.keys();
             for record_key in names.iter().filter_map(|name| RecordKey::from_bytes(name)) {
                 let slot = locate_record(self.store.deployment, &record_key)
                     .map(|(_, _, location)| location.slot);
-                if let Some(slot) = slot.filter(|slot| !set.leaseholder.holds(*slot)) {
-                    set.heal_queue
+                if let Some(slot) = slot.filter(|slot| {
+                    !pool.leaseholder.holds(*slot) && pool.set(*slot).offline_count() == 0
+                }) {
+                    pool.heal_queue
                         .push(&Arc::new(record_key), slot, HealDepth::Shards);
                 }
             }
         }
     }
 
-    /// Requests a heal scan that checks for every shard file of a set. Used when a drive has lost
+    /// Requests a heal scan that checks for every shard file of a pool. Used when a drive has lost
     /// shard files but kept its records.
-    pub fn request_full_file_check(self, pool: u16, set: u16) {
-        let set = self.store.pools.set_index(pool, set);
-        if let Some(set) = set.and_then(|set| self.store.sets.get(set)) {
-            set.request_full_file_check();
+    pub fn request_full_file_check(self, pool: u16) {
+        if let Ok(pool) = self.store.pool(pool) {
+            pool.request_full_file_check();
         }
     }
 }

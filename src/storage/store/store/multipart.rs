@@ -43,7 +43,7 @@ impl<'a> Multipart<'a> {
         bucket: BucketId,
         key: &'a ObjectKey,
         id: SequenceNumber,
-    ) -> BoxFuture<'a, Result<(UploadLocation, &'a Arc<ErasureSet>), Error>> {
+    ) -> BoxFuture<'a, Result<(UploadLocation, Arc<ErasureSet>), Error>> {
         Box::pin(async move {
             let location = placement::locate(self.store.deployment, bucket, key);
             let set = self.store.probable_set(bucket, key, location).await?;
@@ -68,14 +68,14 @@ impl<'a> Multipart<'a> {
                 .locate_upload(bucket, key, SequenceNumber::ZERO)
                 .await?;
             let slot = placeholder.object.slot;
-            if let Some(_permit) = self.store.try_local_write(set, slot) {
-                let result = SetUploads::new(set).create(&placeholder, params).await;
+            if let Some(_permit) = self.store.try_local_write(&set, slot) {
+                let result = SetUploads::new(&set).create(&placeholder, params).await;
                 if set.is_final_result(slot, &result) {
                     return result;
                 }
             }
             let op = KeyOp::CreateUpload(Box::new(params.clone()));
-            match self.store.dispatch(set, &placeholder.object, op).await? {
+            match self.store.dispatch(&set, &placeholder.object, op).await? {
                 ForwardedResponse::Upload(id) => Ok(id),
                 _ => Err(UNEXPECTED_MESSAGE),
             }
@@ -133,7 +133,7 @@ impl<'a> Multipart<'a> {
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             let (upload_loc, set) = self.locate_upload(bucket, key, id).await?;
-            self.abort_upload_in(set, &upload_loc, now).await
+            self.abort_upload_in(&set, &upload_loc, now).await
         })
     }
 
@@ -172,8 +172,10 @@ impl<'a> Multipart<'a> {
     ) -> Result<Part, WriteError<B::Error>> {
         let (upload_loc, set) = self.locate_upload(bucket, key, upload).await?;
         let loc = upload_loc.part(put.number);
-        let (content, mut metadata) = set.stage_body(&loc, put.size, put.class, body).await?;
-        let staged = UnstageGuard::for_staged(set, &content, &metadata);
+        let (content, mut metadata) = set
+            .stage_body(&loc, put.size, put.class, None, body)
+            .await?;
+        let staged = UnstageGuard::for_staged(&set, &content, &metadata);
         let checksum = metadata.checksums.pop();
         let extent = metadata.extents.first_mut().ok_or(Error::Damaged)?;
         extent.checksum = checksum;
@@ -190,8 +192,8 @@ impl<'a> Multipart<'a> {
             metadata: &metadata,
             context: None,
         };
-        if let Some(_permit) = self.store.try_local_write(set, loc.slot) {
-            let result = SetUploads::new(set)
+        if let Some(_permit) = self.store.try_local_write(&set, loc.slot) {
+            let result = SetUploads::new(&set)
                 .commit_part(&upload_loc, put.number, &change, &content)
                 .await;
             if set.is_final_result(loc.slot, &result) {
@@ -199,7 +201,7 @@ impl<'a> Multipart<'a> {
             }
         }
         let op = KeyOp::PutPart(StagedVersion::new(&change, &content));
-        let request = self.store.dispatch(set, &upload_loc.upload, op);
+        let request = self.store.dispatch(&set, &upload_loc.upload, op);
         staged.hand_over(request).await?;
         Ok(part)
     }
@@ -222,13 +224,13 @@ impl<'a> Multipart<'a> {
             let location = placement::locate(self.store.deployment, bucket, key);
             let upload_loc = &UploadLocation::new(bucket, key, location, upload);
             let found = self.store.lookup_across_pools(&location, |set| async move {
-                let headers = SetUploads::new(set)
+                let headers = SetUploads::new(&set)
                     .part_headers(upload_loc, None, after, max_parts)
                     .await?;
                 if headers.is_empty() {
                     Err(Error::NoSuchUpload)
                 } else {
-                    Ok((Arc::clone(set), headers))
+                    Ok((Arc::clone(&set), headers))
                 }
             });
             let (set, headers) = match found.await {
@@ -276,15 +278,15 @@ impl<'a> Multipart<'a> {
         Box::pin(async move {
             let (upload_loc, set) = self.locate_upload(bucket, key, upload).await?;
             let slot = upload_loc.upload.slot;
-            if let Some(_permit) = self.store.try_local_write(set, slot) {
-                let result = SetUploads::new(set).complete(&upload_loc, params).await;
+            if let Some(_permit) = self.store.try_local_write(&set, slot) {
+                let result = SetUploads::new(&set).complete(&upload_loc, params).await;
                 if set.is_final_result(slot, &result) {
                     return result;
                 }
             }
             let op = KeyOp::CompleteUpload(Box::new(params.clone()));
             self.store
-                .dispatch(set, &upload_loc.upload, op)
+                .dispatch(&set, &upload_loc.upload, op)
                 .await?
                 .into_put_output()
         })
@@ -307,8 +309,8 @@ impl<'a> Multipart<'a> {
         Box::pin(async move {
             let (upload_loc, set) = self.locate_upload(bucket, key, upload).await?;
             let slot = upload_loc.upload.slot;
-            if let Some(_permit) = self.store.try_local_write(set, slot) {
-                let result = SetUploads::new(set)
+            if let Some(_permit) = self.store.try_local_write(&set, slot) {
+                let result = SetUploads::new(&set)
                     .find_completed(&upload_loc, etag, now)
                     .await;
                 if set.is_final_result(slot, &result) {
@@ -317,7 +319,7 @@ impl<'a> Multipart<'a> {
             }
             let op = KeyOp::FindCompletedUpload(etag, now);
             self.store
-                .dispatch(set, &upload_loc.upload, op)
+                .dispatch(&set, &upload_loc.upload, op)
                 .await?
                 .into_put_output()
         })
@@ -337,7 +339,7 @@ impl<'a> Multipart<'a> {
             let (upload_loc, set) = self.locate_upload(bucket, key, upload).await?;
             let op = KeyOp::UpdateMetadata(None, MetadataUpdate::envelope(old, new), None);
             self.store
-                .dispatch(set, &upload_loc.upload, op)
+                .dispatch(&set, &upload_loc.upload, op)
                 .await
                 .map(drop)
         })

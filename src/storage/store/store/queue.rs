@@ -7,6 +7,7 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, join};
 use proto::Convert;
 use tokio::time::{Instant, sleep};
+use types::SlotMask;
 
 use crate::error::{Cause, Error};
 use crate::protocol::codec::decode_response;
@@ -15,7 +16,6 @@ use crate::protocol::queue::{
     QueueAction, QueueConsumer, QueueProgress, QueueReport, QueueSelection, QueuedEntry, TargetId,
     TargetStats,
 };
-use crate::record::location::SlotMask;
 use crate::store::Store;
 
 /// How long a purge or another action waits for slots that are changing their leaseholder.
@@ -125,7 +125,7 @@ impl<'a> Queue<'a> {
     /// [`Error::Unavailable`] if entries may remain in some slots. The others are purged.
     pub fn purge(self, target: TargetId) -> BoxFuture<'a, Result<u64, Error>> {
         Box::pin(async move {
-            if !self.store.sets.iter().any(|set| set.uses_queue()) {
+            if !self.store.pools.iter().any(|pool| pool.uses_queue()) {
                 return Ok(0);
             }
             let deadline = Instant::now() + PURGE_TIMEOUT;
@@ -167,7 +167,7 @@ impl<'a> Queue<'a> {
     ) -> BoxFuture<'a, Result<QueueReport, Error>> {
         Box::pin(async move {
             let mut total = QueueReport::default();
-            if !self.store.sets.iter().any(|set| set.uses_queue()) {
+            if !self.store.pools.iter().any(|pool| pool.uses_queue()) {
                 return Ok(total);
             }
             if action == QueueAction::Purge

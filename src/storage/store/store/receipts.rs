@@ -23,9 +23,9 @@ impl Store {
     ) -> BoxFuture<'a, Result<StoredVersion, Error>> {
         Box::pin(async move {
             let location = placement::locate(self.deployment, bucket, key);
-            let loc = KeyLocation::new(RecordKey::object(bucket, key), &location, 0);
-            self.lookup_across_pools(&location, |set| {
-                set.find_record(&loc, Some(version), true, frames)
+            let loc = &KeyLocation::new(RecordKey::object(bucket, key), &location, 0);
+            self.lookup_across_pools(&location, |set| async move {
+                set.find_record(loc, Some(version), true, frames).await
             })
             .await
         })

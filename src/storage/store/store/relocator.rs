@@ -6,7 +6,7 @@ use std::sync::Arc;
 use drive::{KeySpace, RecordKey, VersionSelector};
 use futures_util::future::{BoxFuture, join_all};
 use quorum::{DriveMask, ProtocolRule, is_rule_disabled};
-use types::{Epoch, Slot};
+use types::{Epoch, Slot, SlotMask};
 
 use crate::commit::recovery::recover_key;
 use crate::error::Error;
@@ -16,9 +16,9 @@ use crate::protocol::heal::HealDepth;
 use crate::record::location::{UploadLocation, locate_record};
 use crate::relocation::versions::MoveOutcome;
 use crate::relocation::{KeyRelocation, newest_upload};
-use crate::set::ErasureSet;
 use crate::set::fences::raise_fences;
 use crate::set::leaseholder::Lease;
+use crate::set::pool::Pool;
 use crate::store::Store;
 
 /// How many keys are moved concurrently.
@@ -46,15 +46,15 @@ type EmptySlots = BTreeMap<Slot, Epoch>;
 /// An incremental pass over the relocating slots that this process holds.
 pub struct RelocationPass<'a> {
     relocator: Relocator<'a>,
-    /// The index of the current set.
-    set: usize,
+    /// The index of the current pool.
+    pool: usize,
     start_key: Vec<u8>,
     /// A resumed pass has not seen all keys, so it finishes no slot.
     is_resumed: bool,
-    /// The scan of the current set, and its slots without a live key so far.
+    /// The scan of the current pool, and its slots without a live key so far.
     current: Option<(UnionScan, EmptySlots)>,
-    /// By pool, the slots that were empty in each of its finished sets.
-    empty_slots: BTreeMap<u16, EmptySlots>,
+    /// The slots that were empty in the finished pools.
+    empty_slots: EmptySlots,
     stats: RelocationPassStats,
 }
 
@@ -67,8 +67,8 @@ impl RelocationPass<'_> {
     /// Returns an opaque position from which to resume after a restart.
     pub fn position(&self) -> Vec<u8> {
         match &self.current {
-            Some((union, _)) => join_position(self.set, union.position()),
-            None => join_position(self.set, &self.start_key),
+            Some((union, _)) => join_position(self.pool, union.position()),
+            None => join_position(self.pool, &self.start_key),
         }
     }
 
@@ -76,59 +76,58 @@ impl RelocationPass<'_> {
     pub fn step(&mut self) -> BoxFuture<'_, bool> {
         Box::pin(async move {
             let relocator = self.relocator;
-            let Some(set) = relocator.store.sets.get(self.set) else {
-                let by_pool = std::mem::take(&mut self.empty_slots);
+            let Some(pool) = relocator.store.pools.get(self.pool) else {
                 self.stats
                     .finished_slots
-                    .extend(by_pool.into_values().flatten());
+                    .extend(std::mem::take(&mut self.empty_slots));
                 return false;
             };
             let Some((union, found)) = &mut self.current else {
-                self.start_set(set).await;
+                self.start_pool(pool).await;
                 return true;
             };
             if !relocator
-                .move_batch(set, union, found, &mut self.stats)
+                .move_batch(pool, union, found, &mut self.stats)
                 .await
             {
-                let is_complete = union.is_complete() && !self.is_resumed;
                 found.retain(|slot, epoch| {
-                    is_complete
-                        && set
+                    !self.is_resumed
+                        && union.is_complete(*slot)
+                        && pool
                             .leaseholder
                             .lease(*slot)
                             .is_ok_and(|lease| lease.epoch == *epoch)
                 });
-                relocator.relocate_queue(set, found).await;
+                relocator.relocate_queue(pool, found).await;
                 let found = std::mem::take(found);
-                self.finish_set(set, found);
+                self.finish_pool(found);
             }
             true
         })
     }
 
-    async fn start_set(&mut self, set: &Arc<ErasureSet>) {
+    async fn start_pool(&mut self, pool: &Arc<Pool>) {
         let start_key = std::mem::take(&mut self.start_key);
-        let mut leases = set.leaseholder.leases();
-        leases.retain(|lease| is_outgoing(set, lease));
+        let mut leases = pool.leaseholder.leases();
+        leases.retain(|lease| is_outgoing(pool, lease));
         if leases.is_empty() {
-            return self.finish_set(set, EmptySlots::new());
+            return self.finish_pool(EmptySlots::new());
         }
-        let raised = raise_fences(set, leases).await.into_iter();
-        let fully_fenced = raised.filter(|(_, drives)| *drives == DriveMask::all(set.len()));
+        let part = pool.part(SlotMask::from_iter(
+            leases.iter().map(|lease| lease.fence.slot),
+        ));
+        let raised = raise_fences(pool, leases).await.into_iter();
+        let fully_fenced = raised.filter(|(_, drives)| *drives == DriveMask::all(pool.width()));
         let slots = fully_fenced.map(|(lease, _)| (lease.fence.slot, lease.epoch));
-        self.current = Some((UnionScan::new(set, start_key), slots.collect()));
+        self.current = Some((UnionScan::new(&part, start_key), slots.collect()));
     }
 
-    /// A slot's keys are spread over all sets of its pool, so it must be found empty in each. That
-    /// includes a set that was skipped before the slot started to move.
-    fn finish_set(&mut self, set: &ErasureSet, found: EmptySlots) {
-        self.empty_slots
-            .entry(set.pool)
-            .and_modify(|known| known.retain(|slot, epoch| found.get(slot) == Some(&*epoch)))
-            .or_insert(found);
+    /// A slot's keys are spread over all pools of its pool, so it must be found empty in each. That
+    /// includes a pool that was skipped before the slot started to move.
+    fn finish_pool(&mut self, found: EmptySlots) {
+        self.empty_slots.extend(found);
         self.current = None;
-        self.set += 1;
+        self.pool += 1;
     }
 }
 
@@ -141,21 +140,21 @@ pub struct Relocator<'a> {
 impl<'a> Relocator<'a> {
     /// Returns whether this process holds a relocating slot.
     pub fn has_work(self) -> bool {
-        let has_work = |set: &Arc<ErasureSet>| {
-            set.leaseholder
+        let has_work = |pool: &Arc<Pool>| {
+            pool.leaseholder
                 .leases()
                 .iter()
-                .any(|lease| is_outgoing(set, lease))
+                .any(|lease| is_outgoing(pool, lease))
         };
-        self.store.pools.is_relocating() && self.store.sets.iter().any(has_work)
+        self.store.pool_map.is_relocating() && self.store.pools.iter().any(has_work)
     }
 
     /// Creates a pass that starts at the beginning, or at the position of an earlier one.
     pub fn pass(self, position: Option<&[u8]>) -> RelocationPass<'a> {
-        let (set, start_key) = split_position(position.unwrap_or_default());
+        let (pool, start_key) = split_position(position.unwrap_or_default());
         RelocationPass {
             relocator: self,
-            set,
+            pool,
             start_key,
             is_resumed: position.is_some(),
             current: None,
@@ -164,11 +163,11 @@ impl<'a> Relocator<'a> {
         }
     }
 
-    /// Moves the next outgoing keys of a set, and removes their slots from `empty_slots`. Returns
-    /// whether the set may have more.
+    /// Moves the next outgoing keys of a pool, and removes their slots from `empty_slots`. Returns
+    /// whether the pool may have more.
     async fn move_batch(
         self,
-        set: &Arc<ErasureSet>,
+        pool: &Arc<Pool>,
         union: &mut UnionScan,
         empty_slots: &mut EmptySlots,
         stats: &mut RelocationPassStats,
@@ -183,12 +182,12 @@ impl<'a> Relocator<'a> {
             stats.visited += 1;
             if let Some(record_key) = RecordKey::from_bytes(&replicas.record_key)
                 && (!replicas.all_versions_deleted() || record_key.space() == KeySpace::Uploads)
-                && let Some(relocation) = self.relocation_for(set, &record_key)
+                && let Some(relocation) = self.relocation_for(pool, &record_key)
             {
                 match (record_key.space(), replicas.is_deleted()) {
                     (KeySpace::Objects, _) => batch.push(relocation),
                     // The scan is not a snapshot. After it passed the object's key, the upload may
-                    // have created an object or kept one in this set.
+                    // have created an object or kept one in this pool.
                     (KeySpace::Uploads, true)
                         if self.is_absent_from_source(&relocation).await != Ok(true) =>
                     {
@@ -219,19 +218,19 @@ impl<'a> Relocator<'a> {
         has_more
     }
 
-    /// Moves the queue entries of the slots that have no keys left in a set, and so get no further
+    /// Moves the queue entries of the slots that have no keys left in a pool, and so get no further
     /// entries there. Keeps only the slots that have no entries left either.
-    async fn relocate_queue(self, set: &Arc<ErasureSet>, empty_slots: &mut EmptySlots) {
-        let mut leases = set.leaseholder.leases();
+    async fn relocate_queue(self, pool: &Arc<Pool>, empty_slots: &mut EmptySlots) {
+        let mut leases = pool.leaseholder.leases();
         leases.retain(|lease| empty_slots.get(&lease.fence.slot) == Some(&lease.epoch));
-        if is_rule_disabled(ProtocolRule::QueueMovesWithSlot) || !set.uses_queue() {
+        if is_rule_disabled(ProtocolRule::QueueMovesWithSlot) || !pool.uses_queue() {
             return;
         }
         empty_slots.clear();
-        leases.retain(|lease| self.continue_sequence(set, *lease).is_ok());
+        leases.retain(|lease| self.continue_sequence(pool, *lease).is_ok());
         // The second round confirms the moves of the first.
         for _ in 0..2 {
-            let empty = self.store.queue.repair(set, &leases).await.empty;
+            let empty = self.store.queue.repair(pool, &leases).await.empty;
             let finished = leases.extract_if(.., |lease| empty.contains(lease.fence.slot));
             empty_slots.extend(finished.map(|lease| (lease.fence.slot, lease.epoch)));
         }
@@ -239,27 +238,27 @@ impl<'a> Relocator<'a> {
 
     /// Makes the slot's new pool issue higher sequence numbers than `source` has. The lease outlasts
     /// the relocation, and the entries of a deleted key must precede those of its next write.
-    fn continue_sequence(self, source: &ErasureSet, lease: Lease) -> Result<(), Error> {
+    fn continue_sequence(self, source: &Pool, lease: Lease) -> Result<(), Error> {
         let slot = lease.fence.slot;
         let last = source.leaseholder.last_seq(lease)?;
-        let pool = self.store.pools.slot_pool(slot).pool;
-        for target in self.store.sets.iter().filter(|set| set.pool == pool) {
+        let pool = self.store.pool_map.slot_pool(slot).pool;
+        if let Ok(target) = self.store.pool(pool) {
             let lease = target.leaseholder.lease(slot)?;
             target.leaseholder.advance_past(lease, last);
         }
         Ok(())
     }
 
-    /// Returns the relocation of a record's key, if this process must move it out of `set`.
-    fn relocation_for(self, set: &ErasureSet, record_key: &RecordKey) -> Option<KeyRelocation> {
+    /// Returns the relocation of a record's key, if this process must move it out of `pool`.
+    fn relocation_for(self, pool: &Pool, record_key: &RecordKey) -> Option<KeyRelocation> {
         let (bucket, key, location) = locate_record(self.store.deployment, record_key)?;
         let slot = location.slot;
         let (source, target) = self.store.candidate_sets(&location).ok()?;
         let target =
-            target.filter(|_| source.number == set.number && set.leaseholder.holds(slot))?;
+            target.filter(|_| source.number == pool.number && pool.leaseholder.holds(slot))?;
         Some(KeyRelocation {
-            source: Arc::clone(source),
-            target: Arc::clone(target),
+            source,
+            target,
             bucket,
             key,
             location,
@@ -294,7 +293,7 @@ impl<'a> Relocator<'a> {
             .acquire_write_permit(bucket, key, location)
             .await
             .ok()?;
-        if !Arc::ptr_eq(&permit.set, source) {
+        if !permit.set.is_same(source) {
             let upload_loc = UploadLocation::from_record_key(self.store.deployment, &record_key)?;
             let created = replicas.headers().next()?.modified;
             SetUploads::new(source)
@@ -353,7 +352,7 @@ impl<'a> Relocator<'a> {
     }
 }
 
-/// Returns whether the lease's slot is relocating out of `set`.
-fn is_outgoing(set: &ErasureSet, lease: &Lease) -> bool {
-    set.outgoing_slots.read().contains(lease.fence.slot)
+/// Returns whether the lease's slot is relocating out of `pool`.
+fn is_outgoing(pool: &Pool, lease: &Lease) -> bool {
+    pool.outgoing_slots.read().contains(lease.fence.slot)
 }

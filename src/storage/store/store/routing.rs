@@ -18,13 +18,14 @@ use types::{BucketId, ObjectKey, Slot};
 
 use crate::error::{Cause, Error};
 use crate::list::KeyLocator;
-use crate::pools::{KeySets, LeasePin, SlotPool};
+use crate::pools::{KeyPools, LeasePin, SlotPool};
 use crate::record::location::KeyLocation;
 use crate::relocation::{KeyRelocation, is_pinned_by_upload};
 use crate::set::ErasureSet;
 use crate::set::fences::{FENCE_CONCURRENCY, confirm_fence};
 use crate::set::key_locks::{KeyGuard, LockPriority};
 use crate::set::leaseholder::{FENCED, NOT_LEASEHOLDER};
+use crate::set::pool::{Pool, PoolPart};
 use crate::store::Store;
 
 const NO_SET: Error = Error::Unavailable(Cause::NoSuchSet);
@@ -55,7 +56,7 @@ impl Store {
         &self,
         bucket: BucketId,
         key: &ObjectKey,
-    ) -> Result<(KeyLocation, &Arc<ErasureSet>), Error> {
+    ) -> Result<(KeyLocation, Arc<ErasureSet>), Error> {
         let location = placement::locate(self.deployment, bucket, key);
         let loc = KeyLocation::new(RecordKey::object(bucket, key), &location, 0);
         Ok((loc, self.probable_set(bucket, key, location).await?))
@@ -67,15 +68,35 @@ impl Store {
         Box::pin(async move { self.services.transport.catch_up().await })
     }
 
-    /// Converts a global set ID into the local set index.
-    pub(crate) fn local_set_index(&self, set: usize) -> Option<usize> {
-        self.sets.iter().position(|known| known.global_id == set)
+    /// Returns the pool with this number in the deployment.
+    pub(crate) fn pool(&self, id: impl Into<usize>) -> Result<&Arc<Pool>, Error> {
+        let id = id.into();
+        self.pools
+            .iter()
+            .find(|pool| usize::from(pool.id) == id)
+            .ok_or(NO_SET)
     }
 
-    /// Returns the set with a cluster-wide ID.
-    pub(crate) fn set_by_id(&self, id: usize) -> Result<&Arc<ErasureSet>, Error> {
-        let set = self.sets.iter().find(|set| set.global_id == id);
-        set.ok_or(Error::Unavailable(Cause::NoSuchSet))
+    /// Returns the pools that can contain data.
+    pub(crate) fn pools_in_use(&self) -> Vec<Arc<Pool>> {
+        let map = self.pool_map.snapshot();
+        self.pools
+            .iter()
+            .filter(|pool| map.is_used(pool.id))
+            .cloned()
+            .collect()
+    }
+
+    /// Returns each of them with the slots that may have keys there.
+    pub(crate) fn parts_in_use(&self) -> Vec<PoolPart> {
+        let map = self.pool_map.snapshot();
+        let used = self.pools.iter().filter(|pool| map.is_used(pool.id));
+        used.map(|pool| pool.part(map.slots_in(pool.id))).collect()
+    }
+
+    /// Returns one of [`Self::partition_ids`].
+    pub(crate) fn partition(&self, id: usize) -> Result<PoolPart, Error> {
+        Ok(self.pool(id >> 16)?.partition(id & 0xffff))
     }
 
     /// Returns the sets that may contain a key, in lookup order. The second is the target of a
@@ -83,11 +104,16 @@ impl Store {
     pub(crate) fn candidate_sets(
         &self,
         location: &placement::Location,
-    ) -> Result<(&Arc<ErasureSet>, Option<&Arc<ErasureSet>>), Error> {
-        let set = |number: usize| self.sets.get(number).ok_or(NO_SET);
-        match self.pools.key_sets(location).ok_or(NO_SET)? {
-            KeySets::Stable(owner) => Ok((set(owner)?, None)),
-            KeySets::Relocating { source, target } => Ok((set(source)?, Some(set(target)?))),
+    ) -> Result<(Arc<ErasureSet>, Option<Arc<ErasureSet>>), Error> {
+        let set = |number: usize| {
+            self.pools
+                .get(number)
+                .map(|pool| pool.set(location.slot))
+                .ok_or(NO_SET)
+        };
+        match self.pool_map.key_pools(location.slot).ok_or(NO_SET)? {
+            KeyPools::Stable(owner) => Ok((set(owner)?, None)),
+            KeyPools::Relocating { source, target } => Ok((set(source)?, Some(set(target)?))),
         }
     }
 
@@ -98,7 +124,7 @@ impl Store {
         bucket: BucketId,
         key: &ObjectKey,
         location: placement::Location,
-    ) -> Result<&Arc<ErasureSet>, Error> {
+    ) -> Result<Arc<ErasureSet>, Error> {
         let (source, target) = self.candidate_sets(&location)?;
         let Some(target) = target else {
             return Ok(source);
@@ -111,7 +137,7 @@ impl Store {
             // Mirror the leaseholder's choice, because it rejects shards that were staged in the
             // other set.
             Ok(
-                is_pinned_by_upload(source, target, bucket, key, loc.slot).await?
+                is_pinned_by_upload(&source, &target, bucket, key, loc.slot).await?
                     && target.listed_current(&loc).await?.is_none(),
             )
         });
@@ -125,7 +151,7 @@ impl Store {
         set: &Arc<ErasureSet>,
         slot: Slot,
     ) -> Option<LocalWritePermit> {
-        if self.pools.is_single() {
+        if self.pool_map.is_single() {
             return set
                 .leaseholder
                 .holds(slot)
@@ -133,12 +159,12 @@ impl Store {
         }
         let pin = LeasePin::new(set, slot).ok()?;
         let owner = SlotPool {
-            pool: set.pool,
+            pool: set.id,
             relocating_from: None,
         };
         // A new pool assignment is applied before its grant, and the pin keeps that grant from
         // taking effect.
-        (self.pools.slot_pool(slot) == owner).then_some(LocalWritePermit { _pin: Some(pin) })
+        (self.pool_map.slot_pool(slot) == owner).then_some(LocalWritePermit { _pin: Some(pin) })
     }
 
     /// Determines the set that owns a key and returns a permit to change it. This process must be
@@ -152,17 +178,17 @@ impl Store {
         let (set, target) = self.candidate_sets(&location)?;
         let Some(target) = target else {
             let permit = self
-                .try_local_write(set, location.slot)
+                .try_local_write(&set, location.slot)
                 .ok_or(NOT_LEASEHOLDER)?;
             return Ok(KeyWritePermit {
-                set: Arc::clone(set),
+                set,
                 _pins: permit._pin.into_iter().collect(),
                 _guard: None,
             });
         };
         let relocation = KeyRelocation {
-            source: Arc::clone(set),
-            target: Arc::clone(target),
+            source: set,
+            target,
             bucket,
             key: key.clone(),
             location,
@@ -193,10 +219,10 @@ impl Store {
             .await?;
         let pins = vec![LeasePin::new(source, slot)?, LeasePin::new(target, slot)?];
         let owner = SlotPool {
-            pool: target.pool,
-            relocating_from: Some(source.pool),
+            pool: target.id,
+            relocating_from: Some(source.id),
         };
-        if self.pools.slot_pool(slot) == owner {
+        if self.pool_map.slot_pool(slot) == owner {
             Ok((guard, pins))
         } else {
             Err(NOT_LEASEHOLDER)
@@ -206,50 +232,49 @@ impl Store {
     /// Returns the locator for a listing of `bucket`.
     pub(crate) fn key_locator(&self, bucket: BucketId) -> KeyLocator {
         let deployment = self.deployment;
-        let sets = self.pools.is_relocating().then(|| self.sets.clone());
-        let relocation_sets = sets.map(|sets| {
-            let map = self.pools.snapshot();
+        let pools = self.pool_map.is_relocating().then(|| self.pools.clone());
+        let relocation_sets = pools.map(|pools| {
+            let map = self.pool_map.snapshot();
             Arc::new(move |key: &ObjectKey| {
                 let location = placement::locate(deployment, bucket, key);
-                match map.key_sets(&location)? {
-                    KeySets::Relocating { source, target } => {
-                        Some([sets.get(source)?, sets.get(target)?].map(Arc::clone))
+                match map.key_pools(location.slot)? {
+                    KeyPools::Relocating { source, target } => {
+                        Some([pools.get(source)?, pools.get(target)?].map(Arc::clone))
                     }
-                    KeySets::Stable(_) => None,
+                    KeyPools::Stable(_) => None,
                 }
             }) as Arc<crate::list::RelocationSetsFn>
         });
         KeyLocator {
             slot_of: Arc::new(move |key| placement::locate(deployment, bucket, key).slot),
             relocation_sets,
-            pools: self.pools.snapshot(),
         }
     }
 
     /// Runs `lookup` on the sets that may contain a key. Returns a not-found error only after
     /// confirming that the pool map was current.
-    pub(crate) async fn lookup_across_pools<'a, T, F>(
-        &'a self,
+    pub(crate) async fn lookup_across_pools<T, F>(
+        &self,
         location: &Location,
-        lookup: impl Fn(&'a Arc<ErasureSet>) -> F,
+        lookup: impl Fn(Arc<ErasureSet>) -> F,
     ) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,
     {
         // The configured pools never change while a process runs.
-        if self.pools.is_single() {
+        if self.pool_map.is_single() {
             let (set, _) = self.candidate_sets(location)?;
             return lookup(set).await;
         }
         let mut raised = Vec::new();
         for _ in 0..MAX_ATTEMPTS {
-            let map = self.pools.snapshot();
+            let map = self.pool_map.snapshot();
             let (source, target) = self.candidate_sets(location)?;
             let mut fences = Vec::new();
             let mut absent = POOL_MAP_UNSTABLE;
             for set in std::iter::once(source).chain(target) {
                 let fence = set.leaseholder.latest_fence(location.slot);
-                absent = match lookup(set).await {
+                absent = match lookup(Arc::clone(&set)).await {
                     Err(
                         error @ (Error::NoSuchKey | Error::NoSuchVersion | Error::NoSuchUpload),
                     ) => error,
@@ -260,11 +285,11 @@ impl Store {
             // Until the fences are raised, the previous leaseholder of a reversed relocation can
             // move the key the other way between the two lookups.
             let current: Vec<Fence> = fences.iter().map(|(_, fence)| *fence).collect();
-            let is_one_way = target.is_none()
+            let is_one_way = fences.len() == 1
                 || current == raised
                 || is_rule_disabled(ProtocolRule::LookupAfterFencing);
             match self.confirm_fences(&fences).await {
-                Ok(()) if is_one_way && self.pools.is_current(&map) => return Err(absent),
+                Ok(()) if is_one_way && self.pool_map.is_current(&map) => return Err(absent),
                 Ok(()) => raised = current,
                 Err(FENCED) => drop(self.services.transport.catch_up().await),
                 Err(error) => return Err(error),
@@ -273,22 +298,22 @@ impl Store {
         Err(POOL_MAP_UNSTABLE)
     }
 
-    /// Runs `list` on all sets in use, and retries if the pool map was stale.
+    /// Runs `list` on all pools in use, and retries if the pool map was stale.
     pub(crate) async fn list_across_pools<T, F>(
         &self,
-        list: impl Fn(Vec<Arc<ErasureSet>>) -> F,
+        list: impl Fn(Vec<PoolPart>) -> F,
     ) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,
     {
         for _ in 0..MAX_ATTEMPTS {
-            let map = self.pools.snapshot();
+            let map = self.pool_map.snapshot();
             if !map.has_all_pools() {
                 return Err(MISSING_POOL);
             }
-            let page = list(self.pools.sets_in_use(&self.sets)).await;
+            let page = list(self.parts_in_use()).await;
             match self.confirm_pool_map().await {
-                Ok(()) if self.pools.is_current(&map) => return page,
+                Ok(()) if self.pool_map.is_current(&map) => return page,
                 Ok(()) | Err(FENCED) => {}
                 Err(error) => return Err(error),
             }
@@ -299,25 +324,25 @@ impl Store {
     /// Confirms the pool map by catching up with the cluster state or, failing that, by checking
     /// each slot's fence on the drives.
     async fn confirm_pool_map(&self) -> Result<(), Error> {
-        if self.pools.is_single()
+        if self.pool_map.is_single()
             || timeout(CATCH_UP_TIMEOUT, self.services.transport.catch_up()).await == Ok(true)
         {
             return Ok(());
         }
         let mut fences = Vec::new();
         for slot in (0..Slot::COUNT).map(Slot::new) {
-            let owner = self.pools.slot_pool(slot);
-            let sets = self
-                .sets
+            let owner = self.pool_map.slot_pool(slot);
+            let pools = self
+                .pools
                 .iter()
-                .filter(|set| set.pool == owner.pool || Some(set.pool) == owner.relocating_from);
-            fences.extend(sets.map(|set| (set, set.leaseholder.latest_fence(slot))));
+                .filter(|pool| pool.id == owner.pool || Some(pool.id) == owner.relocating_from);
+            fences.extend(pools.map(|pool| (pool.set(slot), pool.leaseholder.latest_fence(slot))));
         }
         self.confirm_fences(&fences).await
     }
 
-    async fn confirm_fences(&self, fences: &[(&Arc<ErasureSet>, Fence)]) -> Result<(), Error> {
-        if self.pools.is_single() || self.services.transport.is_standalone() {
+    async fn confirm_fences(&self, fences: &[(Arc<ErasureSet>, Fence)]) -> Result<(), Error> {
+        if self.pool_map.is_single() || self.services.transport.is_standalone() {
             return Ok(());
         }
         for batch in fences.chunks(FENCE_CONCURRENCY) {

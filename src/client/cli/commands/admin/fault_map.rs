@@ -70,14 +70,17 @@ fn describe(map: &FaultMap) -> String {
         ),
     ];
     for set in &map.sets {
+        let condition = if set.drives.iter().all(|drive| drive.unused) {
+            "not in use".to_owned()
+        } else {
+            format!("reads {}; writes {}", margin(set.read), margin(set.write))
+        };
         lines.push(format!(
-            "\nPool {}, set {} ({}+{}): reads {}; writes {}",
+            "\nPool {}, set {} ({}+{}): {condition}",
             u32::from(set.pool) + 1,
             u32::from(set.set) + 1,
             set.data,
             set.parity,
-            margin(set.read),
-            margin(set.write)
         ));
         lines.extend(set.drives.iter().map(describe_drive));
     }
@@ -95,5 +98,6 @@ fn describe_drive(drive: &MapDrive) -> String {
         Some(false) => ", has no record of the key",
         None => "",
     };
-    format!("  {}  {}{assumption}{object}", drive.id, drive.state)
+    let usage = if drive.unused { ", not in use" } else { "" };
+    format!("  {}  {}{usage}{assumption}{object}", drive.id, drive.state)
 }

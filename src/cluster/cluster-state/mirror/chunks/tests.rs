@@ -69,7 +69,7 @@ impl Drive for LimitedDrive {
     fn read_shards(&self, files: Arc<[DataId]>) -> Box<dyn ShardReader> {
         self.memory_drive.read_shards(files)
     }
-    fn log_positions(&self) -> (u64, Vec<(u8, u64)>) {
+    fn log_positions(&self) -> (u64, Vec<(u16, u64)>) {
         self.memory_drive.log_positions()
     }
 }

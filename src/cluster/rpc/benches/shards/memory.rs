@@ -82,7 +82,7 @@ impl Drive for StubDrive {
     fn meta_scan(&self, _: Bytes) -> DriveFuture<Vec<(Bytes, Bytes)>> {
         unsupported()
     }
-    fn log_positions(&self) -> (u64, Vec<(u8, u64)>) {
+    fn log_positions(&self) -> (u64, Vec<(u16, u64)>) {
         (0, Vec::new())
     }
 }

@@ -24,6 +24,7 @@ const HELP_PAGES = new Map([
   ["cluster/nodes", "operate/restart-and-upgrade.md"],
   ["cluster/drives", "operate/replace-drive.md"],
   ["cluster/heal", "operate/heal.md"],
+  ["cluster/layout", "operate/layout.md"],
   ["cluster/pools", "operate/decommission.md"],
   ["cluster/update", "operate/update.md"],
   ["activity", "monitor/metrics.md"],

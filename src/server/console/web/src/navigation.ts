@@ -104,6 +104,12 @@ export const TABS = {
     { id: "drives", label: "Drives", actions: ["admin:ServerInfo"] },
     { id: "heal", label: "Heal", actions: ["admin:Heal"], keywords: "scrub damage" },
     {
+      id: "layout",
+      label: "Layout",
+      actions: ["admin:ServerInfo", "admin:Decommission"],
+      keywords: "add drain remove rack zone",
+    },
+    {
       id: "pools",
       label: "Pools",
       actions: ["admin:ServerInfo", "admin:Decommission"],

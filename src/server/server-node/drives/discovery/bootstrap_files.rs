@@ -54,7 +54,7 @@ pub fn maintain_bootstrap_files(
                 let done = spawn_blocking(move || {
                     let is_persisted = task_topology.persist_required_keys(&state.keys, &in_use);
                     let shares = matches!(task_topology.secret_location, SecretLocation::Shares);
-                    (!shares || task_topology.distribute_shares(&holders)) && is_persisted
+                    (!shares || task_topology.redistribute_shares(&state)) && is_persisted
                 });
                 is_done = done.await.unwrap_or(false);
                 last = current;
@@ -151,7 +151,7 @@ pub(super) fn write(file: BootstrapFile, path: &Path, bytes: &[u8]) -> bool {
 impl Topology {
     /// Runs a job on the path of each local drive. The result is `None` for a drive that is not
     /// open, and `Some(false)` on a timeout.
-    pub(super) fn on_open_drives<W>(
+    pub(crate) fn on_open_drives<W>(
         &self,
         work_for: impl Fn(&Arc<DriveHandle>) -> W,
     ) -> Vec<Option<bool>>

@@ -27,7 +27,7 @@ const MOUNT_TABLE: &str = "/proc/self/mounts";
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 struct Contents {
-    /// The format level of the state directory. `None` if it is below the baseline.
+    /// The format level of the state directory. `None` if it is below level 8.
     format_level: Option<FormatLevel>,
     deployment: String,
     /// The mount points that have held this node's drives.
@@ -43,7 +43,8 @@ struct Contents {
 pub(super) struct RecordedPool {
     /// Its drive arguments.
     pub(super) pattern: String,
-    pub(super) sets: usize,
+    #[serde(default)]
+    pub(super) drives: usize,
 }
 
 /// Returns the directory for the records of the node with these drives.
@@ -126,14 +127,14 @@ pub fn record_pools(
 
 fn pools_in_use(topology: &Topology, state: &State) -> BTreeMap<u16, RecordedPool> {
     let mut pools = BTreeMap::new();
-    for set in &topology.sets {
+    for set in topology.sets() {
         let pool = set.id.0;
         let pattern = set.pattern.clone();
         if state.has_pool(pool) && !state.pools.is_decommissioned(pool) {
             pools
                 .entry(pool)
-                .or_insert(RecordedPool { pattern, sets: 0 })
-                .sets += 1;
+                .or_insert(RecordedPool { pattern, drives: 0 })
+                .drives += set.drives.len();
         }
     }
     pools
@@ -192,7 +193,7 @@ impl DeploymentRecord {
     pub(super) fn check_not_too_old(&self) -> Result<(), DiscoveryError> {
         if let Some(path) = &self.path
             && self.deployment().is_some()
-            && self.contents.format_level.is_none()
+            && self.contents.format_level < Some(FormatLevel::BASELINE)
         {
             return Err(DiscoveryError::Unusable {
                 path: path.clone(),

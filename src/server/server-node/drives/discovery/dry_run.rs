@@ -46,16 +46,22 @@ impl DriveDiscovery {
     ///
     /// # Errors
     ///
-    /// Fails if such a pool is missing, or has another number of erasure sets.
+    /// Fails if such a pool is missing, or has another number of drives.
     pub(crate) fn check_recorded_pools(&self) -> Result<(), StateInitError> {
         for (number, pool) in self.record.pools() {
-            let by_pattern = self
+            let by_pattern: usize = self
                 .sets
                 .iter()
                 .filter(|set| set.pattern == pool.pattern)
-                .count();
-            let by_number = self.sets.iter().filter(|set| set.id.0 == *number).count();
-            let known = pool.sets;
+                .map(|set| set.drives.len())
+                .sum();
+            let by_number = self
+                .sets
+                .iter()
+                .filter(|set| set.id.0 == *number)
+                .map(|set| set.drives.len())
+                .sum();
+            let known = pool.drives;
             let configured = if by_pattern > 0 {
                 by_pattern
             } else {
@@ -63,8 +69,8 @@ impl DriveDiscovery {
             };
             if configured == 0 {
                 return Err(StateInitError::PoolNotConfigured(*number));
-            } else if configured != known {
-                return Err(StateInitError::SetCountMismatch { known, configured });
+            } else if configured != known && !self.registry.is_edited(*number) {
+                return Err(StateInitError::DriveCountMismatch { known, configured });
             }
         }
         Ok(())

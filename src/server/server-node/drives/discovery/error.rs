@@ -45,7 +45,7 @@ pub enum DiscoveryError {
     },
     /// The configured erasure set size differs from the formatted one.
     #[error("{}: the erasure set was formatted with {formatted} drives, but {configured} are \
-         configured; list all original drives, and add new drives as a separate pool", path.display())]
+         configured; list all original drives, and add new drives with `sarsen admin layout add`", path.display())]
     SetSize {
         /// One of the drives.
         path: PathBuf,
@@ -119,6 +119,14 @@ pub enum DiscoveryError {
     /// Two deployments have half of the drives each.
     #[error("half of the drives belong to deployment {0} and half to {1}: unmount the wrong ones")]
     Ambiguous(DeploymentId, DeploymentId),
+    /// The drive arguments cannot define a pool.
+    #[error("{0}")]
+    Arguments(String),
+    /// The registry has none of the drives that the arguments give this node.
+    #[error(
+        "this node's drives were removed from the deployment, or never added: list its registered drives, or erase these and register them with `sarsen admin layout add`"
+    )]
+    NotRegistered,
     /// A multi-node deployment has not been bootstrapped.
     #[error("the cluster has not been bootstrapped yet")]
     NotBootstrapped,

@@ -12,6 +12,7 @@ use crate::drives::discovery::inspect::{DriveDir, MOUNT_MISSING, check_read_quor
 use crate::drives::discovery::pools::{stored_patterns, stored_pools};
 use crate::drives::discovery::{DiscoveryError, DriveDiscovery, Topology, block_on};
 use crate::drives::drive_handle::{DriveHandle, UNKNOWN_DRIVE_ID, identity_at};
+use crate::drives::rows::{drives_to_read, worst_case_intact};
 
 /// Rejects a new pool that tolerates fewer failures than an existing one.
 ///
@@ -35,6 +36,7 @@ pub(crate) fn check_strength(
         let nodes = pool
             .sets
             .iter()
+            .filter(|set| set.len() == geometry.drives())
             .map(|set| set.iter().map(|drive| drive.node));
         let sets = nodes.map(|nodes| PoolStrength::of_set(geometry, nodes));
         sets.reduce(PoolStrength::intersect)
@@ -83,12 +85,38 @@ impl DriveDiscovery {
         }
     }
 
-    /// Returns those of `pools` that a single node cannot read.
-    pub(super) fn unreadable_pools(&self, pools: &BTreeSet<u16>) -> BTreeSet<u16> {
-        let is_unreadable = |pool: &u16| {
-            !self.has_peers && check_read_quorum(&self.dirs, &self.sets, &[*pool].into()).is_err()
+    /// Returns those of `pools` that a single node cannot read, whatever their rows are.
+    fn unreadable_pools(&self, pools: &BTreeSet<u16>) -> BTreeSet<u16> {
+        self.pools_below_quorum(pools, |_, usable, _| usable)
+    }
+
+    /// Returns those of `pools` in which a single node may be unable to read some row.
+    pub(super) fn possibly_unreadable_pools(&self, pools: &BTreeSet<u16>) -> BTreeSet<u16> {
+        self.pools_below_quorum(pools, |geometry, _, missing| {
+            worst_case_intact(geometry, missing)
+        })
+    }
+
+    /// `in_row` estimates the usable drives of a row from the usable and missing ones of its pool.
+    fn pools_below_quorum(
+        &self,
+        pools: &BTreeSet<u16>,
+        in_row: fn(types::Geometry, usize, usize) -> usize,
+    ) -> BTreeSet<u16> {
+        let is_below_quorum = |pool: &u16| {
+            let accepted = self.dirs.iter().filter(|dir| dir.rejection.is_none());
+            let formatted = accepted.filter_map(|dir| drive_format(&dir.found));
+            let usable = formatted
+                .filter(|drive| drive.identity.pool == *pool)
+                .count();
+            let all = self.dirs.iter().filter(|dir| dir.pool == *pool).count();
+            let set = self.sets.iter().find(|set| set.id.0 == *pool);
+            set.filter(|_| !self.has_peers).is_some_and(|set| {
+                let geometry = set.classes.standard;
+                in_row(geometry, usable, all.saturating_sub(usable)) < drives_to_read(geometry)
+            })
         };
-        pools.iter().copied().filter(is_unreadable).collect()
+        pools.iter().copied().filter(is_below_quorum).collect()
     }
 
     pub(super) fn has_readable_pool(&self) -> bool {
@@ -184,7 +212,7 @@ impl DriveDiscovery {
         let mut missing = known - &present;
         let mut unused = known.union(&present).max().map_or(0, |last| last + 1)..;
         let mut numbers: BTreeMap<u16, u16> = BTreeMap::new();
-        for (configured, set) in self.sets.iter_mut().zip(&mut topology.sets) {
+        for (configured, set) in self.sets.iter_mut().zip(&mut topology.hardware.sets) {
             if present.contains(&configured.id.0) {
                 continue;
             }

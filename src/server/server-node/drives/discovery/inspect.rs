@@ -13,8 +13,11 @@ use server_config::Endpoint;
 use server_host::fs_check::{FsPolicy, unsupported_fs};
 use types::{DeploymentId, NodeId};
 
+use crate::cluster::registry::NO_NODE;
 use crate::drives::discovery::sets::{SetLayout, find_position};
 use crate::drives::discovery::{DiscoveryError, check_outside_minio};
+use crate::drives::drive_handle::REMOVED_REASON;
+use crate::drives::rows::drives_to_read;
 
 /// Time limit for inspecting a directory, so that a hung drive cannot block startup.
 pub const INSPECT_TIMEOUT: Duration = Duration::from_secs(10);
@@ -37,6 +40,8 @@ pub(super) struct DriveDir {
     fs_problem: Option<&'static str>,
     /// Whether a marker file records that other drives of this node are mount points.
     has_mount_marker: bool,
+    /// Whether the node's arguments name it, as opposed to only the registry.
+    is_argument: bool,
     /// Why the directory is not used, if it was rejected.
     pub(super) rejection: Option<String>,
 }
@@ -44,6 +49,16 @@ pub(super) struct DriveDir {
 impl DriveDir {
     pub(super) fn reject(&mut self, reason: impl Into<String>) {
         self.rejection.get_or_insert(reason.into());
+    }
+
+    /// Fails the start if the arguments name the directory, and otherwise leaves it unused.
+    pub(super) fn refuse(&mut self, error: DiscoveryError) -> Result<(), DiscoveryError> {
+        if self.is_argument {
+            return Err(error);
+        }
+        self.found = PathState::Unreadable(Errno::PERM);
+        self.reject(error.to_string());
+        Ok(())
     }
 
     /// Returns the path and the reason why it is unusable.
@@ -115,6 +130,7 @@ pub(super) fn run_until_stalled<T: Send + 'static>(
 pub(super) fn inspect_dirs(
     sets: &[SetLayout<Endpoint>],
     node_id: NodeId,
+    argument_paths: &BTreeSet<PathBuf>,
 ) -> Result<Vec<DriveDir>, DiscoveryError> {
     let configured: Vec<(usize, usize, &Endpoint)> = (0..)
         .zip(sets)
@@ -144,22 +160,30 @@ pub(super) fn inspect_dirs(
         configured.iter().map(inspect_job).collect(),
         INSPECT_TIMEOUT,
     );
-    let dir = |((set, index, endpoint), inspected): ((usize, usize, &Endpoint), Option<_>)| {
-        let timed_out = (PathState::Unreadable(Errno::TIMEDOUT), None, None, false);
-        let (found, unused, fs_problem, has_mount_marker) = inspected.unwrap_or(Ok(timed_out))?;
-        Ok(DriveDir {
-            path: endpoint.path.clone(),
-            pool: sets.get(set).map_or(0, |set| set.id.0),
-            set,
-            index,
-            found,
-            unused,
-            partly_formatted: false,
-            fs_problem,
-            has_mount_marker,
-            rejection: None,
-        })
-    };
+    let dir =
+        |((set, index, endpoint), inspected): ((usize, usize, &Endpoint), Option<Result<_, _>>)| {
+            let timed_out = (PathState::Unreadable(Errno::TIMEDOUT), None, None, false);
+            let ((found, unused, fs_problem, has_mount_marker), error) = match inspected.transpose()
+            {
+                Ok(state) => (state.unwrap_or(timed_out), None),
+                Err(error) => (timed_out, Some(error)),
+            };
+            let mut dir = DriveDir {
+                is_argument: argument_paths.contains(&endpoint.path),
+                path: endpoint.path.clone(),
+                pool: sets.get(set).map_or(0, |set| set.id.0),
+                set,
+                index,
+                found,
+                unused,
+                partly_formatted: false,
+                fs_problem,
+                has_mount_marker,
+                rejection: None,
+            };
+            error.map_or(Ok(()), |error| dir.refuse(error))?;
+            Ok(dir)
+        };
     configured.into_iter().zip(inspected).map(dir).collect()
 }
 
@@ -212,7 +236,7 @@ pub(super) fn reset_interrupted_formats(dirs: &mut [DriveDir]) {
 
 /// Rejects file systems that do not make synced data durable, unless `fs_policy` allows them.
 pub(super) fn check_file_systems(
-    dirs: &[DriveDir],
+    dirs: &mut [DriveDir],
     fs_policy: FsPolicy,
 ) -> Result<(), DiscoveryError> {
     for dir in dirs {
@@ -221,10 +245,10 @@ pub(super) fn check_file_systems(
                 tracing::warn!(path = %dir.path.display(), reason, "file system is suitable for testing only")
             }
             Some(reason) => {
-                return Err(DiscoveryError::FileSystem {
+                dir.refuse(DiscoveryError::FileSystem {
                     path: dir.path.clone(),
                     reason,
-                });
+                })?;
             }
             None => {}
         }
@@ -291,10 +315,10 @@ pub(super) fn reject_unusable(
         if can_continue && matches!(dir.found, PathState::Unreadable(_)) {
             dir.reject(dir.found.to_string());
         } else {
-            return Err(DiscoveryError::Unusable {
+            dir.refuse(DiscoveryError::Unusable {
                 path: dir.path.clone(),
                 found: dir.found.to_string(),
-            });
+            })?;
         }
     }
     Ok(())
@@ -339,7 +363,7 @@ pub(super) fn check_set_sizes(
         let own = sets.iter().find(|set| set.id == set_id);
         let set = own.or_else(|| sets.get(dir.set));
         let formatted = drive.geometry.drives();
-        let configured = set.map(|set| set.drives.len());
+        let configured = set.map(|set| set.classes.standard.drives());
         if let Some(configured) = configured.filter(|configured| *configured != formatted) {
             return Err(DiscoveryError::SetSize {
                 path: dir.path.clone(),
@@ -392,6 +416,8 @@ pub(super) fn assign_positions(
         let node = configured.map_or(node_id, |endpoint| endpoint.node);
         if let Some(other) = taken.get(&pos) {
             dir.reject(occupied_reason(other));
+        } else if node == NO_NODE {
+            dir.reject(REMOVED_REASON);
         } else if node != node_id {
             dir.reject(format!("drive belongs to node {node}"));
         } else {
@@ -418,6 +444,8 @@ fn occupied_reason(other: &Path) -> String {
 }
 
 /// Checks that every set of `pools` has enough usable drives for reads. For single nodes only.
+///
+/// Only the complete sets of a new pool are known to be rows.
 pub(super) fn check_read_quorum(
     dirs: &[DriveDir],
     sets: &[SetLayout<Endpoint>],
@@ -426,13 +454,13 @@ pub(super) fn check_read_quorum(
     let sets = sets.iter().enumerate();
     for (number, set) in sets.filter(|(_, set)| pools.contains(&set.id.0)) {
         let geometry = set.classes.standard;
-        let needed = geometry.read_quorum().max(geometry.data());
+        let needed = drives_to_read(geometry);
         let usable = |dir: &&DriveDir| {
             let drive = drive_format(&dir.found).filter(|_| dir.rejection.is_none());
             drive.is_some_and(|drive| (drive.identity.pool, drive.identity.set) == set.id)
         };
         let count = dirs.iter().filter(usable).count();
-        if count < needed {
+        if count < needed && set.drives.len() == geometry.drives() {
             let members = || dirs.iter().filter(|dir| dir.set == number);
             return Err(DiscoveryError::TooFewDrives {
                 pool: set.id.0,
@@ -482,6 +510,7 @@ mod tests {
             partly_formatted: false,
             fs_problem: None,
             has_mount_marker: false,
+            is_argument: true,
             rejection: None,
         });
         for (recorded, own) in [(None, "2"), (Some(id(3)), "3")] {

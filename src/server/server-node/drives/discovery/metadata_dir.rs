@@ -1,8 +1,9 @@
 //! Checks the metadata directory before any drive is opened, and removes the subdirectories of
 //! replaced drives (decision 0098).
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
+use std::iter::repeat;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,16 +11,18 @@ use std::time::Duration;
 use cluster_state::{ClusterState, State};
 use drive::{DriveFormat, MetadataDir, MetadataState, inspect_metadata};
 use futures_util::future::BoxFuture;
+use layout::Layout;
 use server_config::Endpoint;
 use server_host::fs_check::unsupported_fs;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
-use types::{DriveId, NodeId};
+use types::{DriveId, Geometry, NodeId};
 
 use crate::drives::discovery::{
     DiscoveryError, DriveDiscovery, DrivePosition, INSPECT_TIMEOUT, SetLayout, Topology,
     run_parallel,
 };
+use crate::drives::rows::{drives_to_read, worst_case_intact};
 use crate::drives::state_init::is_quorum_member;
 
 /// Interval between searches for the subdirectories of replaced drives.
@@ -86,44 +89,65 @@ fn inspect_contents(
     Ok((dir, contents))
 }
 
-/// An erasure set with too few intact drives to rebuild the others.
+/// A row that has, or may have, too few intact drives to rebuild the others.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct SourceShortage {
-    /// The pool, and the number of the set within it.
-    pub(crate) set: (u16, u16),
+    pub(crate) pool: u16,
     pub(crate) intact: usize,
     pub(crate) needed: usize,
 }
 
-/// Returns the number of drives that it takes to read the objects of a set.
-fn drives_to_read<S>(set: &SetLayout<S>) -> usize {
-    let geometry = set.classes.standard;
-    geometry.read_quorum().max(geometry.data())
-}
-
-/// Returns the first set that has a `lost` drive and cannot be read from the `intact` ones.
+/// Returns the first pool in which a row depends on a `lost` drive and cannot be read from the
+/// `intact` ones. In a pool without a layout, any drives are assumed to form a row.
 fn find_shortage<S>(
     sets: &[SetLayout<S>],
+    layouts: &BTreeMap<u16, Layout>,
     lost: &BTreeSet<DrivePosition>,
     intact: &BTreeSet<DrivePosition>,
 ) -> Option<SourceShortage> {
-    sets.iter().find_map(|set| {
-        let is_member = |drive: &&DrivePosition| (drive.pool, drive.set) == set.id;
-        lost.iter().find(is_member)?;
-        let intact = intact.difference(lost).filter(is_member).count();
-        let needed = drives_to_read(set);
+    let intact = intact - lost;
+    sets.chunk_by(|a, b| a.id.0 == b.id.0).find_map(|sets| {
+        let (pool, geometry) = sets.first().map(|set| (set.id.0, set.classes.standard))?;
+        let lost = || lost.iter().filter(|drive| drive.pool == pool);
+        lost().next()?;
+        let is_intact = |(set, index)| intact.contains(&DrivePosition { pool, set, index });
+        let intact = if let Some(layout) = layouts.get(&pool) {
+            let lost = || lost().map(|drive| layout.number_of(drive.set, drive.index));
+            let rows = layout
+                .rows
+                .iter()
+                .filter(|row| lost().any(|drive| row.depends_on(drive)));
+            rows.map(|row| {
+                row.voters(|drive| is_intact(layout.address_of(drive)))
+                    .len()
+            })
+            .min()?
+        } else {
+            let drives = sets
+                .iter()
+                .flat_map(|set| repeat(set.id.1).zip(0..).take(set.drives.len()));
+            worst_case_intact(geometry, drives.filter(|drive| !is_intact(*drive)).count())
+        };
+        let needed = drives_to_read(geometry);
         (intact < needed).then_some(SourceShortage {
-            set: set.id,
+            pool,
             intact,
             needed,
         })
     })
 }
 
-/// Returns whether the drives of the other nodes suffice to read a set.
-fn is_readable_without(set: &SetLayout<Endpoint>, node: NodeId) -> bool {
-    let remote = set.drives.iter().filter(|drive| drive.node != node);
-    remote.count() >= drives_to_read(set)
+/// Returns whether a pool with drives on `nodes` has the hardware to be read without `node`. This
+/// decides only whether it is worth waiting for [`find_shortage`].
+fn may_be_readable_without(
+    geometry: Geometry,
+    nodes: impl Iterator<Item = NodeId> + Clone,
+    node: NodeId,
+) -> bool {
+    let spare = geometry.drives() - drives_to_read(geometry);
+    let counts = placement::drives_per_node(nodes.clone()).into_iter();
+    nodes.filter(|owner| *owner == node).count() <= spare
+        || counts.map(|count| count.min(spare)).sum::<usize>() >= geometry.drives()
 }
 
 impl DriveDiscovery {
@@ -139,9 +163,9 @@ impl DriveDiscovery {
             }
             return Ok(());
         };
-        let is_standalone = |set: &SetLayout<Endpoint>| match &set.drives[..] {
-            [only] => only.node == self.node_id,
-            _ => false,
+        let is_standalone = |set: &SetLayout<Endpoint>| {
+            set.classes.standard.drives() == 1
+                && set.drives.iter().any(|drive| drive.node == self.node_id)
         };
         if self.sets.iter().any(is_standalone) {
             return Err(unusable(
@@ -174,7 +198,13 @@ impl DriveDiscovery {
             );
             return Err(unusable(path, problem));
         }
-        dir.may_rebuild = (self.sets.iter()).all(|set| is_readable_without(set, self.node_id));
+        let mut first_sets = self.sets.iter().filter(|set| set.id.1 == 0);
+        dir.may_rebuild = self.has_peers
+            && first_sets.all(|first| {
+                let sets = self.sets.iter().filter(|set| set.id.0 == first.id.0);
+                let nodes = sets.flat_map(|set| &set.drives).map(|drive| drive.node);
+                may_be_readable_without(first.classes.standard, nodes, self.node_id)
+            });
         contents.check(path, dir.may_rebuild)?;
         let with_state = |states: &[MetadataState]| {
             let drives = self.deployment_drives().into_iter().zip(&contents.drives);
@@ -197,14 +227,15 @@ impl DriveDiscovery {
         !self.lost_metadata.is_empty()
     }
 
-    /// Returns a set whose lost indexes cannot be rebuilt from this node's other drives and the
-    /// `remote` ones.
+    /// Returns a pool whose lost indexes cannot be rebuilt from this node's other drives and the
+    /// `remote` ones. `layouts` must be current.
     pub(crate) fn find_source_shortage(
         &self,
         remote: &BTreeSet<DrivePosition>,
+        layouts: &BTreeMap<u16, Layout>,
     ) -> Option<SourceShortage> {
         let intact = &self.intact_metadata | remote;
-        find_shortage(&self.sets, &self.lost_metadata, &intact)
+        find_shortage(&self.sets, layouts, &self.lost_metadata, &intact)
     }
 }
 
@@ -271,7 +302,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lost_index_is_discarded_only_if_its_set_can_be_read_without_it() {
+    fn lost_index_is_discarded_only_if_its_rows_can_be_read_without_it() {
         let set = |set| SetLayout {
             id: (0, set),
             pattern: String::new(),
@@ -288,7 +319,12 @@ mod tests {
             indexes.map(position).collect::<BTreeSet<_>>()
         };
         let lost = drives(1, 0..2);
-        let shortage = |intact| find_shortage(&sets, &lost, &intact).map(|found| found.intact);
+        let check = |layout: Option<&Layout>, intact| {
+            let layouts = BTreeMap::from_iter(layout.map(|layout| (0, layout.clone())));
+            find_shortage(&sets, &layouts, &lost, &intact).map(|found| found.intact)
+        };
+        let mut layout = Layout::new(8, 0..16);
+        let shortage = |intact| check(Some(&layout), intact);
         assert_eq!(shortage(drives(1, 2..8)), None);
         assert_eq!(shortage(drives(1, 3..8)), Some(5));
         assert_eq!(
@@ -301,6 +337,31 @@ mod tests {
             Some(0),
             "other sets do not count"
         );
+
+        let from = |first| &drives(0, first..8) | &drives(1, 2..8);
+        assert_eq!(check(None, from(0)), None, "no possible row is short");
+        assert_eq!(check(None, from(1)), Some(5), "the rows are unknown");
+        assert_eq!(check(Some(&layout), from(1)), None);
+        layout.rows[1].drives[7] = 0;
+        assert_eq!(check(Some(&layout), from(1)), Some(5), "a row spans sets");
+        assert_eq!(check(Some(&layout), from(0)), None);
+        let arrival = layout::Arrival {
+            since: 1,
+            phase: layout::ArrivalPhase::Rebuilding,
+            sources: BTreeMap::new(),
+        };
+        layout.rows[1].arrivals.insert(7, arrival);
+        assert_eq!(check(Some(&layout), from(0)), Some(5), "it is rebuilding");
+    }
+
+    #[test]
+    fn node_waits_for_peers_only_if_rows_can_tolerate_its_loss() {
+        let waits = |nodes: u64, drives: u64| {
+            let owners = (0..nodes * drives).map(|drive| NodeId::new(drive % nodes));
+            may_be_readable_without(Geometry::new(12, 4).unwrap(), owners, NodeId::new(0))
+        };
+        assert!(waits(4, 4) && waits(4, 16) && waits(17, 1));
+        assert!(!waits(1, 32) && !waits(2, 16));
     }
 
     #[test]

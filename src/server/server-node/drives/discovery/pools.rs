@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
+use cluster_state::MirrorMembers;
 use drive::{Drive, MetaWrite};
 use futures_util::future::BoxFuture;
 
@@ -43,15 +44,17 @@ pub(super) async fn stored_pools(topology: &Topology) -> BTreeSet<u16> {
     known
 }
 
-/// Returns whether a previously configured pool is missing. Its drives may hold newer cluster state
-/// than the remaining ones.
+/// Returns whether a previously configured pool is missing whose drives may hold newer cluster
+/// state than the remaining ones.
 pub(crate) fn has_fewer_pools(topology: &Topology) -> BoxFuture<'_, bool> {
     Box::pin(async move {
         let pools: BTreeSet<u16> = topology
             .local_handles()
             .map(|handle| handle.identity().pool)
             .collect();
-        !stored_pools(topology).await.is_subset(&pools)
+        let missing = &stored_pools(topology).await - &pools;
+        let members = MirrorMembers::read(&topology.drives(), &topology.secret).await;
+        !missing.into_iter().all(|pool| members.has_left(pool))
     })
 }
 
@@ -74,7 +77,7 @@ pub(crate) fn persist_pools(topology: &Topology) -> BoxFuture<'_, Result<(), dri
             key: name.clone(),
             value: Some(value.clone()),
         };
-        let patterns = topology.sets.iter().map(|set| (set.id.0, &set.pattern));
+        let patterns = topology.sets().iter().map(|set| (set.id.0, &set.pattern));
         let patterns: BTreeMap<u16, &String> = patterns.collect();
         let patterns = MetaWrite {
             key: Bytes::from_static(PATTERNS_KEY.as_bytes()),

@@ -3,7 +3,7 @@
 use drive::{Drive, Identity, LocalDrive, Options, RebuildState};
 use futures_util::future::BoxFuture;
 
-use crate::drives::discovery::{Topology, find_position, open_drive};
+use crate::drives::discovery::{Topology, open_drive};
 
 /// More batches than a drive writes in weeks.
 const POSITION_JUMP: u64 = 1 << 32;
@@ -91,12 +91,13 @@ pub(crate) fn accept_stale_drive(drive: &LocalDrive) -> BoxFuture<'_, Result<(),
     })
 }
 
-/// Returns the highest log position that the other drives of the set recorded for a drive.
+/// Returns the highest log position that the other drives of the pool recorded for a drive.
 fn position_seen_by_peers(topology: &Topology, identity: &Identity) -> u64 {
-    let set = find_position(&topology.sets, identity).and_then(|(set, _)| topology.sets.get(set));
-    let peers = set.into_iter().flat_map(|set| &set.drives);
-    let peers = peers.filter(|peer| peer.identity().drive_index != identity.drive_index);
-    let known = peers.flat_map(|peer| peer.log_positions().1);
-    let known = known.filter(|(index, _)| *index == identity.drive_index);
+    let number = topology.number_of(identity);
+    let peers = topology
+        .pool_drives(identity.pool)
+        .filter(|(peer, _)| *peer != number);
+    let known = peers.flat_map(|(_, peer)| peer.log_positions().1);
+    let known = known.filter(|(drive, _)| *drive == number);
     known.map(|(_, position)| position).max().unwrap_or(0)
 }

@@ -63,21 +63,26 @@ fn threshold(drives: usize) -> u8 {
 pub(super) fn share_holders(topology: &Topology, state: &State) -> Vec<Arc<DriveHandle>> {
     let known: BTreeSet<u16> = state.assignments.keys().map(|(pool, ..)| *pool).collect();
     let is_used = |pool| known.contains(&pool) && !state.pools.is_decommissioned(pool);
-    let local = topology.local_handles().cloned();
+    let local = topology
+        .local_handles()
+        .filter(|handle| handle.stores_state())
+        .cloned();
     let (used, others): (Vec<_>, _) = local.partition(|handle| is_used(handle.identity().pool));
     if used.is_empty() { others } else { used }
 }
 
-/// Redistributes the shares to match the current pools.
+/// Redistributes the shares to match the current drives. Returns whether that succeeded.
 pub(crate) fn update_shares<'a>(
     topology: &'a Arc<Topology>,
     cluster_state: &'a ClusterState,
-) -> BoxFuture<'a, ()> {
+) -> BoxFuture<'a, bool> {
     Box::pin(async move {
-        let holders = share_holders(topology, &cluster_state.view());
+        let state = cluster_state.view();
         let topology = Arc::clone(topology);
         // A panic leaves the existing shares in place.
-        let _ = spawn_blocking(move || topology.distribute_shares(&holders)).await;
+        spawn_blocking(move || topology.redistribute_shares(&state))
+            .await
+            .unwrap_or(false)
     })
 }
 
@@ -85,7 +90,14 @@ impl Topology {
     /// Returns the share file for a new local drive, if the secret is stored in shares.
     pub(crate) fn initial_share_file(&self, set: usize, index: usize) -> Option<Vec<u8>> {
         let handle = self.handle(set, index)?;
-        let share = self.share_for(handle, &self.local_handles().cloned().collect::<Vec<_>>())?;
+        let share = self.share_for(
+            handle,
+            &self
+                .local_handles()
+                .filter(|handle| handle.stores_state())
+                .cloned()
+                .collect::<Vec<_>>(),
+        )?;
         matches!(self.secret_location, SecretLocation::Shares)
             .then(|| encode_file(self.deployment, &[share]))
     }
@@ -100,6 +112,12 @@ impl Topology {
         };
         let index = pool_holders().position(|holder| Arc::ptr_eq(holder, handle))?;
         Some(self.secret.share(index, threshold(pool_holders().count())))
+    }
+
+    /// Calls [`Self::distribute_shares`] for the current holders.
+    pub(super) fn redistribute_shares(&self, state: &State) -> bool {
+        let _exclusive = self.share_lock.lock();
+        self.distribute_shares(&share_holders(self, state))
     }
 
     /// Writes a share to each of `holders`. Returns whether all writes to open drives succeeded.
@@ -124,6 +142,7 @@ impl Topology {
             }
             (_, false) => return true,
         }
+        let local = Vec::from_iter(self.local_handles());
         let written = self.on_open_drives(|handle| {
             let expected = self.share_for(handle, holders);
             move |path: &Path| {
@@ -134,7 +153,15 @@ impl Topology {
                 })
             }
         });
-        let mut handles = self.local_handles().zip(&written);
+        if !self
+            .local_handles()
+            .map(Arc::as_ptr)
+            .eq(local.iter().copied().map(Arc::as_ptr))
+        {
+            // A drive was added or removed meanwhile, so the results cannot be matched.
+            return false;
+        }
+        let mut handles = local.into_iter().zip(&written);
         if handles.any(|(handle, written)| {
             *written != Some(true) && self.share_for(handle, holders).is_some()
         }) {
@@ -142,8 +169,11 @@ impl Topology {
         }
         let cleared = self.on_open_drives(|handle| {
             let expected = self.share_for(handle, holders);
+            // An outdated share does not keep a failed drive from being unplugged.
+            let is_read_only = handle.status() == drive::Status::ReadOnly;
             move |path: &Path| {
-                read_shares(deployment, path) == expected.as_slice()
+                is_read_only
+                    || read_shares(deployment, path) == expected.as_slice()
                     || write(deployment, path, expected.as_slice())
             }
         });

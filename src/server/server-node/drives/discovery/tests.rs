@@ -62,13 +62,13 @@ fn formats_only_local_drives_for_agreed_deployment() {
     assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
     let topology = start(dir.path(), 2, Some(DEPLOYMENT)).unwrap();
     assert!(topology.fresh);
-    let sizes = topology.sets.iter().map(|set| set.drives.len());
+    let sizes = topology.sets().iter().map(|set| set.drives.len());
     assert_eq!(sizes.collect::<Vec<_>>(), [12]);
     assert_eq!(
         (topology.drives().len(), topology.open_drives().len()),
         (4, 4)
     );
-    for (index, handle) in (0..).zip(&topology.sets[0].drives) {
+    for (index, handle) in (0..).zip(&topology.sets()[0].drives) {
         let identity = handle.identity();
         assert_eq!(
             (identity.deployment, identity.drive_index),

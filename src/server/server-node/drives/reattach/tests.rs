@@ -85,7 +85,7 @@ impl Fixture {
     }
 
     fn handle(&self, index: usize) -> &Arc<DriveHandle> {
-        &self.node.topology.sets[0].drives[index]
+        &self.node.topology.sets()[0].drives[index]
     }
 
     fn status(&self, index: usize) -> Status {
@@ -225,6 +225,7 @@ fn successive_replacements_are_fully_rebuilt() {
                 record_key: Arc::new(drive::RecordKey::object(fixture.node.bucket, &key("k"))),
                 selector: VersionSelector::CreatedAt(SequenceNumber::ZERO),
                 frames: InlineFrames::All,
+                membership: Epoch::default(),
             };
             let result = fixture.handle(index).read_records(old).await;
             assert!(matches!(result, Err(drive::Error::Fenced { .. })));
@@ -252,12 +253,12 @@ fn rebuilds_drive_restored_from_old_copy() {
         copy_tree(&dir.path().join("1"), &dir.path().join("copy"));
         let mut fixture = Fixture::start_in(dir).await;
         fixture.put("later", 1).await;
-        let membership = fixture.node.cluster_state.view().membership_epoch(0, 0);
+        let membership = fixture.node.cluster_state.view().membership_epoch(0);
         fixture.unmount(1).await;
         fs::rename(fixture.dir.path().join("copy"), fixture.path(1)).unwrap();
         assert_eq!(fixture.probe(1).await, Status::Rebuilding);
         assert!(!fixture.assignment(1).in_quorum);
-        assert!(fixture.node.cluster_state.view().membership_epoch(0, 0) > membership);
+        assert!(fixture.node.cluster_state.view().membership_epoch(0) > membership);
         fixture.assert_readable("during rebuild", "later", 1).await;
         fixture.node.heal_fully("put back from a copy").await;
         assert_eq!(fixture.status(1), Status::Online);
@@ -268,7 +269,7 @@ fn rebuilds_drive_restored_from_old_copy() {
 /// position.
 async fn report_higher_position(fixture: &mut Fixture, index: u8) -> u64 {
     let topology = &fixture.node.topology;
-    let mut sets = topology.sets.clone();
+    let mut sets = topology.sets().to_vec();
     let endpoint = Endpoint {
         node: NodeId::new(2),
         path: fixture.path(3),
@@ -279,11 +280,17 @@ async fn report_higher_position(fixture: &mut Fixture, index: u8) -> u64 {
         deployment: topology.deployment,
         secret: topology.secret.clone(),
         secret_location: topology.secret_location.clone(),
+        row_cache: Default::default(),
         has_shares: false.into(),
         record_dir: None,
         required_keys: <_>::default(),
         node_id: topology.node_id,
-        sets,
+        hardware: crate::drives::discovery::Hardware {
+            sets,
+            ..<_>::default()
+        },
+        released_drives: <_>::default(),
+        share_lock: <_>::default(),
         fresh: topology.fresh,
         added: topology.added.clone(),
         dir_policy: topology.dir_policy,
@@ -294,7 +301,7 @@ async fn report_higher_position(fixture: &mut Fixture, index: u8) -> u64 {
     assert_eq!(fixture.probe(index.into()).await, before);
     let ahead = fixture.handle(index.into()).log_positions().0 + 1_000;
     let marks = WatermarkUpdate {
-        peer_positions: vec![(index, ahead)],
+        peer_positions: vec![(index.into(), ahead)],
         ..WatermarkUpdate::default()
     };
     fixture.handle(3).mark_committed(marks);

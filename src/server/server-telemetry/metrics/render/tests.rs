@@ -32,6 +32,7 @@ fn drive(path: &str, online: bool) -> DriveSnapshot {
         geometry: Geometry::new(1, 1).unwrap(),
         online,
         position: (1, 0, u8::from(online)),
+        holds_data: true,
         healing: false,
         full: false,
         read_latency: Duration::ZERO,
@@ -59,6 +60,7 @@ fn test_snapshot() -> MetricsSnapshot {
         health: HealthView {
             phase: Phase::Serving,
             sets: vec![set_health()],
+            healing_drives: 0,
             raft_margin: RaftMargin::Spare,
             may_be_partitioned: false,
             blocker: None,
@@ -80,6 +82,7 @@ fn test_snapshot() -> MetricsSnapshot {
         guardrails: iam::Guardrails::default(),
         certificate_expiry_s: None,
         slots_moving: 0,
+        layout: crate::metrics::LayoutSnapshot::default(),
         is_leader: true,
         staleness_secs: 7,
         root_mismatch: false,
@@ -168,6 +171,30 @@ fn requests_are_counted_by_operation_and_outcome() {
             &format!("minio_node_process_resident_memory_bytes{server}")
         ) > 0.0
     );
+}
+
+#[test]
+fn set_metrics_report_the_weakest_row() {
+    let mut snapshot = test_snapshot();
+    snapshot.health.sets.insert(
+        0,
+        SetHealth {
+            online: 2,
+            healing: 1,
+            ..set_health()
+        },
+    );
+    let page = render(Section::Cluster, &Metrics::new(), &snapshot);
+    let set = "{pool=\"1\",set=\"0\",server=\"127.0.0.1:9000\"}";
+    for (name, expected) in [
+        ("status", 0.0),
+        ("online_drives", 1.0),
+        ("healing_drives", 1.0),
+    ] {
+        let name = format!("minio_cluster_health_erasure_set_{name}{set}");
+        assert_eq!(page.matches(&name).count(), 1, "{name}");
+        assert_eq!(value(&page, &name), expected, "{name}");
+    }
 }
 
 #[test]

@@ -11,13 +11,14 @@ use cluster_state::ClusterState;
 use futures_util::StreamExt;
 use parking_lot::Mutex;
 use store::{
-    CompleteParams, DeleteParams, Error, EtagPattern, ListItem, ListRequest, NewUpload,
+    Cause, CompleteParams, DeleteParams, Error, EtagPattern, ListItem, ListRequest, NewUpload,
     Preconditions, PutOutput, PutParams, PutPartParams, Store, Versioning, WriteError,
 };
 use tokio::time::{sleep, timeout};
 use types::{BucketId, ByteRange, Etag, ObjectKey, StorageClass, Timestamp, VersionId};
 
 use crate::linear::{ClientOp, Event, MAX_EVENTS, is_linearizable};
+use crate::moves::Hazard;
 use crate::net::{Net, Process};
 use crate::rng::Rng;
 use crate::versions::KnownVersions;
@@ -178,6 +179,24 @@ impl Client {
         }
     }
 
+    /// Handles a failed or unanswered request, which is a violation in a run without faults.
+    fn report_failure<T>(&self, request: &str, result: &Option<Result<T, Error>>) {
+        let error = result.as_ref().and_then(|result| result.as_ref().err());
+        let message = format!(
+            "{request} failed at {:?}: {error:?}",
+            self.world.net.elapsed()
+        );
+        tracing::debug!(node = self.process.node, message);
+        // Staged files do not move, and without parity their loss ends the lease (decision 0101).
+        let is_expected = self.world.plan.geometry.parity() == 0
+            && error == Some(&Error::Unavailable(Cause::FencedDuringCommit));
+        if self.world.plan.has_hazard(Hazard::None) && !is_expected && !self.world.is_fault_free() {
+            self.world
+                .net
+                .report_violation(format!("without any fault, {message}"));
+        }
+    }
+
     fn record(&self, key: usize, op: ClientOp, started: u64, ended: Option<u64>) {
         let end_tick = ended.unwrap_or(0);
         tracing::debug!(at = ?self.world.net.elapsed(), node = self.process.node, started, end_tick, "key{key}: {op:?}");
@@ -293,7 +312,10 @@ impl Client {
                 self.history.versions.lock()[key].record_write(written.version);
                 op
             }
-            (_, op) => return self.record(key, op, started, None),
+            (_, op) => {
+                self.report_failure(&format!("{op:?} of key{key}"), &result);
+                return self.record(key, op, started, None);
+            }
         };
         self.record(key, op, started, Some(self.history.tick()));
     }
@@ -301,7 +323,11 @@ impl Client {
     /// Deletes a key or a version. Returns whether the deletion was acknowledged.
     pub(crate) async fn remove(&self, key: usize, version: Option<VersionId>) -> bool {
         let result = self.delete_if(key, version, Preconditions::Unconditional);
-        matches!(self.call(result).await, Some(Ok(())))
+        let result = self.call(result).await;
+        if result != Some(Ok(())) {
+            self.report_failure("a deletion", &result);
+        }
+        result == Some(Ok(()))
     }
 
     pub(crate) async fn delete_if(
@@ -342,7 +368,10 @@ impl Client {
             Some(Err(Error::Damaged)) => {
                 return Err(format!("read of key {key} found too few shards"));
             }
-            _ => return Ok(None),
+            result => {
+                self.report_failure("a read", &result);
+                return Ok(None);
+            }
         };
         self.record(key, ClientOp::Get(seen), started, Some(self.history.tick()));
         Ok(Some(seen))
@@ -445,6 +474,9 @@ impl Client {
     ) -> Option<Result<T, Error>> {
         let before = self.store.counters().presumed_listings();
         let page = self.call(listing).await;
+        if !matches!(page, Some(Ok(_))) {
+            self.report_failure("a listing", &page);
+        }
         page.filter(|_| self.store.counters().presumed_listings() == before)
     }
 
@@ -473,7 +505,11 @@ pub(crate) async fn run_client(
     let mut seen = vec![None; keys];
     for _ in 0..world.plan.ops_per_client {
         sleep(rng.millis(0, world.plan.think_max_ms)).await;
-        let request_timeout = rng.pick(&[200, 3_000, 60_000]);
+        let request_timeout = if world.plan.has_hazard(Hazard::None) {
+            10_000
+        } else {
+            rng.pick(&[200, 3_000, 60_000])
+        };
         let node = rng.below(nodes);
         let key = rng.below(keys);
         let choice = rng.below(16);

@@ -3,8 +3,9 @@
 //!
 //! Remote access has the semantics of the `rpc` crate. The drive's status is cached, a drive that
 //! has started rebuilding rejects reads that would count toward a quorum, and commit watermarks are
-//! resent until they are delivered.
+//! resent until they are delivered. Requests pass through the store of the drive's own process.
 
+use std::collections::BTreeSet;
 use std::future::{Future, pending, ready};
 use std::pin::Pin;
 use std::sync::Arc;
@@ -19,12 +20,13 @@ use drive::{
 };
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
-use types::{DataId, DriveId, RecordHeader, SequenceNumber};
+use types::{DataId, DriveId, Epoch, RecordHeader, SequenceNumber, Slot};
 
 use crate::handles::{Handle, OpenStage};
 use crate::mutants::{self, Mutant};
 use crate::net::{CallError, CallFuture, Net, Process, Traffic};
 use crate::node_loss::WriteEvent;
+use crate::transport::node_id;
 use crate::world::SimulationPlan;
 
 /// The timeout of a remote drive request.
@@ -42,6 +44,10 @@ pub(crate) struct DriveBay {
     replacement: Mutex<Option<MemoryDrive>>,
     /// The drive that was retired for the replacement.
     retired_drive: Mutex<Option<DriveId>>,
+    /// The drive as its process offers it to other nodes.
+    exported: Mutex<Option<Arc<dyn Drive>>>,
+    /// The slots that are being copied to the drive, for mutants.
+    pub(crate) incoming: Mutex<BTreeSet<Slot>>,
 }
 
 impl DriveBay {
@@ -58,6 +64,8 @@ impl DriveBay {
             drive: Mutex::new(drive),
             replacement: Mutex::default(),
             retired_drive: Mutex::default(),
+            exported: Mutex::default(),
+            incoming: Mutex::default(),
         })
     }
 
@@ -119,9 +127,24 @@ impl DriveBay {
         }
     }
 
-    /// Returns the installed drive if it has the expected ID. Rejects a quorum request if the drive
+    pub(crate) fn export(&self, drive: Option<Arc<dyn Drive>>) {
+        *self.exported.lock() = drive;
+    }
+
+    fn exported(&self) -> Result<Arc<dyn Drive>, Error> {
+        self.exported
+            .lock()
+            .clone()
+            .ok_or_else(|| offline("its node is starting"))
+    }
+
+    /// Returns the exported drive if it has the expected ID. Rejects a quorum request if the drive
     /// is rebuilding.
-    fn checked_drive(&self, expected_id: DriveId, for_quorum: bool) -> Result<MemoryDrive, Error> {
+    fn checked_drive(
+        &self,
+        expected_id: DriveId,
+        for_quorum: bool,
+    ) -> Result<Arc<dyn Drive>, Error> {
         let drive = self.drive();
         if drive.identity().drive != expected_id {
             return Err(offline("the drive was replaced"));
@@ -129,7 +152,7 @@ impl DriveBay {
         if for_quorum && drive.status() == Status::Rebuilding {
             return Err(offline("the drive is rebuilding"));
         }
-        Ok(drive)
+        self.exported()
     }
 }
 
@@ -143,7 +166,7 @@ struct CachedStatus {
     identity: Identity,
     status: Status,
     /// The result of [`Drive::log_positions`]: the drive's own position, and those of its peers.
-    log_positions: (u64, Vec<(u8, u64)>),
+    log_positions: (u64, Vec<(u16, u64)>),
     missed_polls: u32,
 }
 
@@ -169,7 +192,7 @@ struct RequestTarget {
 impl DriveClient {
     /// Returns the node that hosts the drive.
     pub(crate) fn node(&self) -> types::NodeId {
-        types::NodeId::new(self.bay.node as u64)
+        types::NodeId::new(node_id(self.bay.node))
     }
 
     pub(crate) fn new(
@@ -208,7 +231,7 @@ impl DriveClient {
             return;
         }
         let mut cached = self.cached.lock();
-        if !self.net.is_reachable(self.local.node, self.bay.node) {
+        if !self.net.is_reachable(self.local.node, self.bay.node) || self.bay.exported().is_err() {
             cached.missed_polls += 1;
             if cached.missed_polls >= MISSED_POLLS_MAX {
                 cached.status = Status::Offline("node is not responding".into());
@@ -240,6 +263,47 @@ impl DriveClient {
                 for_quorum: *status != Status::Rebuilding,
             }),
         }
+    }
+
+    /// Returns whether `mutant` is active, and the drive is the target of a copy of `slot`.
+    fn breaks_copy(&self, mutant: Mutant, slot: Slot) -> bool {
+        self.mutant == Some(mutant) && self.bay.incoming.lock().contains(&slot)
+    }
+
+    /// Returns the membership index that a read carries.
+    fn membership(&self, known: Epoch) -> Epoch {
+        if self.mutant == Some(Mutant::ReadAnyRow) {
+            Epoch::from_u64(u64::MAX)
+        } else {
+            known
+        }
+    }
+
+    /// Commits to the drive itself, after all checks of its process.
+    fn commit_unchecked(&self, commit: Commit) -> DriveFuture<CommitAck> {
+        let (net, drive, node) = (Arc::clone(&self.net), self.bay.drive(), self.bay.node);
+        let header = &commit.record.header;
+        net.observe_commit(drive.identity().pool, &commit.record_key, header);
+        let description = format!(
+            "{}: {} at {:?}",
+            describe_key(&commit.record_key),
+            describe_header(header),
+            commit.fence.epoch
+        );
+        let record = (Arc::clone(&commit.record_key), header.seq);
+        let slot = commit.fence.slot;
+        let response = log_result(
+            &net,
+            &drive,
+            description,
+            mutants::commit(self.mutant, &drive, commit),
+        );
+        Box::pin(async move {
+            let committed = response.await?;
+            net.wait_for_sync(node).await;
+            net.publish(WriteEvent::Stored { slot, record });
+            Ok(committed)
+        })
     }
 
     /// Registers an open handle for leak detection.
@@ -299,10 +363,10 @@ impl DriveClient {
     fn call<T: Send + 'static>(
         &self,
         for_quorum: bool,
-        operation: impl FnOnce(&MemoryDrive) -> DriveFuture<T> + Send + 'static,
+        operation: impl FnOnce(&dyn Drive) -> DriveFuture<T> + Send + 'static,
     ) -> DriveFuture<T> {
         if self.is_local() {
-            return self.call_local(operation);
+            return self.call_local(|drive| operation(drive));
         }
         let target = match self.request_target() {
             Ok(target) => target,
@@ -311,7 +375,7 @@ impl DriveClient {
         let bay = Arc::clone(&self.bay);
         let for_quorum = for_quorum && target.for_quorum;
         let handler = move || async move {
-            let response = operation(&bay.checked_drive(target.drive, for_quorum)?).await;
+            let response = operation(&*bay.checked_drive(target.drive, for_quorum)?).await;
             bay.checked_drive(target.drive, for_quorum)?;
             response
         };
@@ -356,12 +420,15 @@ fn log_result<T: Send + 'static>(
     }
     let net = Arc::clone(net);
     let Identity {
-        pool, drive_index, ..
+        pool,
+        set,
+        drive_index,
+        ..
     } = drive.identity();
     Box::pin(async move {
         let response = response.await;
         let error = response.as_ref().err();
-        tracing::debug!(at = ?net.elapsed(), pool, drive_index, ?error, "{description}");
+        tracing::debug!(at = ?net.elapsed(), pool, set, drive_index, ?error, "{description}");
         response
     })
 }
@@ -405,38 +472,16 @@ impl Drive for DriveClient {
         } else {
             self.pending_watermarks.lock().clone()
         };
-        let net = Arc::clone(&self.net);
-        let leaseholder = self.local.node;
-        let node = self.bay.node;
+        let this = self.clone();
         let reply = self.call(false, move |drive| {
             pending_watermarks
                 .into_iter()
                 .for_each(|watermarks| drive.mark_committed(watermarks));
-            let header = &commit.record.header;
-            let fence = commit.fence;
-            net.observe_commit(drive.identity().pool, &commit.record_key, header);
-            let description = format!(
-                "{}: {} at {:?}",
-                describe_key(&commit.record_key),
-                describe_header(header),
-                fence.epoch
-            );
-            let record = (Arc::clone(&commit.record_key), header.seq);
-            let response = log_result(
-                &net,
-                drive,
-                description,
-                mutants::commit(mutant, drive, commit),
-            );
-            Box::pin(async move {
-                let committed = response.await?;
-                net.wait_for_sync(node).await;
-                net.publish(WriteEvent::Stored {
-                    leaseholder,
-                    record,
-                });
-                Ok(committed)
-            })
+            if this.is_local() || mutant == Some(Mutant::NoChangeLog) {
+                this.commit_unchecked(commit)
+            } else {
+                drive.commit(commit)
+            }
         });
         if mutant == Some(Mutant::AckEarly) {
             tokio::spawn(reply);
@@ -456,17 +501,25 @@ impl Drive for DriveClient {
         })
     }
 
-    fn read_records(&self, request: RecordsRequest) -> DriveFuture<DriveRecords> {
+    fn read_records(&self, mut request: RecordsRequest) -> DriveFuture<DriveRecords> {
         let fence_only = request.raise_fence.is_some()
             && request.selector == VersionSelector::CreatedAt(SequenceNumber::ZERO);
         if fence_only && self.net.is_reachable(self.local.node, self.bay.node) {
             // Bypass the network: these come in batches of a thousand, and their timing is
             // irrelevant.
-            return self.bay.drive().read_records(request);
+            return match self.bay.exported() {
+                _ if self.is_local() => self.bay.drive().read_records(request),
+                Ok(drive) => drive.read_records(request),
+                Err(error) => Box::pin(ready(Err(error))),
+            };
+        }
+        if !self.is_local() {
+            request.membership = self.membership(request.membership);
+            return self.call(true, |drive| drive.read_records(request));
         }
         let mutant = self.mutant;
         let net = Arc::clone(&self.net);
-        self.call(true, move |drive| {
+        self.call_local(|drive| {
             let description = format!(
                 "read at fence {:?}",
                 request.raise_fence.map(|fence| fence.epoch)
@@ -482,6 +535,7 @@ impl Drive for DriveClient {
 
     fn scan(&self, mut scan: Scan) -> DriveFuture<ScanPage> {
         scan.max_records = scan.max_records.min(self.page_records);
+        scan.membership = self.membership(scan.membership);
         self.call(true, move |drive| drive.scan(scan))
     }
 
@@ -491,7 +545,7 @@ impl Drive for DriveClient {
     }
 
     fn heal_watermarks(&self) -> DriveFuture<HealWatermarks> {
-        self.call(true, Drive::heal_watermarks)
+        self.call(true, |drive| drive.heal_watermarks())
     }
 
     fn mark_committed(&self, watermarks: WatermarkUpdate) {
@@ -504,9 +558,17 @@ impl Drive for DriveClient {
 
     fn discard(&self, discard: Discard) -> DriveFuture<()> {
         let net = Arc::clone(&self.net);
-        let in_flight = Arc::clone(&net.discards_in_flight);
-        self.call(false, move |drive| {
-            drop(in_flight);
+        if !self.is_local() {
+            let in_flight = Arc::clone(&net.discards_in_flight);
+            return self.call(false, |drive| {
+                drop(in_flight);
+                drive.discard(discard)
+            });
+        }
+        if self.breaks_copy(Mutant::CopyOnlyAdds, discard.fence.slot) {
+            return Box::pin(ready(Ok(())));
+        }
+        self.call_local(|drive| {
             let description = format!(
                 "{}: discard {:?} at {:?}",
                 describe_key(&discard.record_key),
@@ -517,9 +579,15 @@ impl Drive for DriveClient {
         })
     }
 
-    fn write_queue(&self, write: QueueWrite) -> DriveFuture<()> {
+    fn write_queue(&self, mut write: QueueWrite) -> DriveFuture<()> {
+        if !self.is_local() {
+            return self.call(false, |drive| drive.write_queue(write));
+        }
+        write
+            .insert
+            .retain(|entry| !self.breaks_copy(Mutant::CopyOmitsQueue, entry.id.change.slot));
         let net = Arc::clone(&self.net);
-        self.call(false, move |drive| {
+        self.call_local(|drive| {
             let inserted = write
                 .insert
                 .iter()
@@ -609,7 +677,7 @@ impl Drive for DriveClient {
         }
     }
 
-    fn log_positions(&self) -> (u64, Vec<(u8, u64)>) {
+    fn log_positions(&self) -> (u64, Vec<(u16, u64)>) {
         if self.is_local() {
             self.bay.drive().log_positions()
         } else {

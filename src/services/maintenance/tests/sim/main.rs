@@ -16,6 +16,8 @@ mod foreign;
 mod handles;
 #[path = "../../../../storage/store/tests/objects/linear.rs"]
 mod linear;
+mod move_oracles;
+mod moves;
 mod mutants;
 mod nemesis;
 mod net;
@@ -44,8 +46,9 @@ use tracing_subscriber::filter::Targets;
 use tracing_subscriber::prelude::*;
 
 use crate::mutants::{
-    CAUGHT, CAUGHT_BY_FOREIGN_VERSIONS, CAUGHT_BY_NODE_LOSS, CAUGHT_BY_OBJECT_LOCK,
-    CAUGHT_BY_QUEUE, CAUGHT_BY_QUEUE_WITH_NODE_LOSS, CAUGHT_ELSEWHERE, Mutant, RARELY_CAUGHT,
+    CAUGHT, CAUGHT_BY_FOREIGN_VERSIONS, CAUGHT_BY_MOVES, CAUGHT_BY_NODE_LOSS,
+    CAUGHT_BY_OBJECT_LOCK, CAUGHT_BY_QUEUE, CAUGHT_BY_QUEUE_WITH_NODE_LOSS, CAUGHT_ELSEWHERE,
+    Mutant, RARELY_CAUGHT,
 };
 use crate::node_loss::{SHAPES, Shape};
 use crate::world::{SimulationPlan, run};
@@ -61,6 +64,10 @@ const FOREIGN_SEEDS: u64 = 12;
 /// The number of simulations with the durable queue in `queue_delivers_every_change`: with the usual
 /// faults, and with node loss.
 const QUEUE_SEEDS: (u64, u64) = (14, 2);
+/// The number of simulations in `positions_move_safely`: one of each shape.
+const MOVE_SEEDS: u64 = 11;
+/// In `random_worlds_hold_invariants`, one in this many seeds runs a simulation with moves.
+const MOVES_ONE_IN: u64 = 9;
 /// The search stops after this many failures.
 const FAILURES_MAX: usize = 20;
 /// The runs that all mutants together may use to replace their recorded seeds, unless
@@ -78,8 +85,9 @@ const LEAKED_BYTES_MAX: i64 = 2 << 10;
 type PlanFactory = fn(u64, Option<Mutant>) -> SimulationPlan;
 
 /// The mutants that CI checks, with their recorded seeds, by kind of simulation.
-const RECORDED_MUTANTS: [(&[(Mutant, u64)], PlanFactory); 6] = [
+const RECORDED_MUTANTS: [(&[(Mutant, u64)], PlanFactory); 7] = [
     (CAUGHT, plan_from_env),
+    (CAUGHT_BY_MOVES, moves_plan),
     (CAUGHT_BY_NODE_LOSS, node_loss_plan),
     (CAUGHT_BY_OBJECT_LOCK, object_lock_plan),
     (CAUGHT_BY_FOREIGN_VERSIONS, foreign_plan),
@@ -116,6 +124,7 @@ fn replay_seed() {
             .init();
     }
     let plan = plan_from_env(seed, requested_mutant());
+    tracing::debug!("{plan:?}");
     // Use a new thread, which has not consumed any randomness yet.
     let handle = thread::spawn(move || {
         entropy::seed(seed);
@@ -147,6 +156,9 @@ fn replay_seed() {
 
 /// Derives the plan for a seed and applies the overrides from the environment.
 fn plan_from_env(seed: u64, mutant: Option<Mutant>) -> SimulationPlan {
+    if env_u64("SARSEN_SIM_MOVES").is_some() {
+        return moves_plan(seed, mutant);
+    }
     let queue = env_u64("SARSEN_SIM_QUEUE").is_some();
     if env_u64("SARSEN_SIM_LOSS").is_some() {
         return SimulationPlan {
@@ -175,6 +187,41 @@ fn plan_from_env(seed: u64, mutant: Option<Mutant>) -> SimulationPlan {
         foreign_versions: env_u64("SARSEN_SIM_FOREIGN").is_some(),
         queue,
         ..plan
+    }
+}
+
+/// Like [`plan_from_env`], with moves for some seeds unless the environment selects a mode.
+fn random_plan(seed: u64) -> SimulationPlan {
+    let plan = plan_from_env(seed, None);
+    if seed.is_multiple_of(MOVES_ONE_IN) && mode_variables(&plan).next().is_none() {
+        moves_plan(seed, None)
+    } else {
+        plan
+    }
+}
+
+/// Returns the environment variables that make a seed expand to this plan.
+fn mode_variables(plan: &SimulationPlan) -> impl Iterator<Item = &'static str> {
+    let modes = [
+        ("SARSEN_SIM_MOVES", plan.moves.is_some()),
+        ("SARSEN_SIM_LEASE_CHURN", plan.lease_churn),
+        ("SARSEN_SIM_LOSS", plan.loss.is_some()),
+        ("SARSEN_SIM_CATCH_UP", plan.absence.is_some()),
+        ("SARSEN_SIM_PARTIAL", plan.partial.is_some()),
+        ("SARSEN_SIM_LOCK", plan.object_lock),
+        ("SARSEN_SIM_FOREIGN", plan.foreign_versions),
+        ("SARSEN_SIM_QUEUE", plan.queue),
+    ];
+    modes
+        .into_iter()
+        .filter_map(|(name, is_set)| is_set.then_some(name))
+}
+
+fn moves_plan(seed: u64, mutant: Option<Mutant>) -> SimulationPlan {
+    SimulationPlan {
+        seed,
+        mutant,
+        ..SimulationPlan::with_moves(seed % SCHEDULE_STRIDE)
     }
 }
 
@@ -239,13 +286,7 @@ fn run_in_subprocess(plan: &SimulationPlan) -> Result<String, String> {
         .args(["--exact", "replay_seed", "--ignored", "--nocapture"])
         .env("SARSEN_SIM_SEED", plan.seed.to_string())
         .env("SARSEN_SIM_MUTANT", mutant.unwrap_or_default())
-        .envs(plan.lease_churn.then_some(("SARSEN_SIM_LEASE_CHURN", "1")))
-        .envs(plan.loss.map(|_| ("SARSEN_SIM_LOSS", "1")))
-        .envs(plan.absence.map(|_| ("SARSEN_SIM_CATCH_UP", "1")))
-        .envs(plan.partial.map(|_| ("SARSEN_SIM_PARTIAL", "1")))
-        .envs(plan.object_lock.then_some(("SARSEN_SIM_LOCK", "1")))
-        .envs(plan.foreign_versions.then_some(("SARSEN_SIM_FOREIGN", "1")))
-        .envs(plan.queue.then_some(("SARSEN_SIM_QUEUE", "1")))
+        .envs(mode_variables(plan).map(|name| (name, "1")))
         .output()
         .unwrap();
     let message = String::from_utf8_lossy(&output.stderr).into_owned();
@@ -341,18 +382,14 @@ fn random_worlds_hold_invariants() {
     let runs = env_u64("SARSEN_SIM_RUNS").unwrap_or(DEFAULT_RUNS);
     let started = Instant::now();
     let cpu_budget = env_u64("SARSEN_SIM_CPU_S").map_or(Duration::MAX, Duration::from_secs);
-    let (count, failures) = search(
-        from..from + runs,
-        cpu_budget,
-        |seed| plan_from_env(seed, None),
-        FAILURES_MAX,
-    );
+    let (count, failures) = search(from..from + runs, cpu_budget, random_plan, FAILURES_MAX);
     println!(
         "ran {count} simulations from seed {from} in {:.0?}",
         started.elapsed()
     );
     for Failure { plan, error } in &failures {
-        println!("{plan:?}\nSARSEN_SIM_SEED={}: {error}", plan.seed);
+        let modes = String::from_iter(mode_variables(plan).map(|name| format!("{name}=1 ")));
+        println!("{plan:?}\n{modes}SARSEN_SIM_SEED={}: {error}", plan.seed);
     }
     assert!(failures.is_empty(), "{} seeds failed", failures.len());
 }
@@ -456,6 +493,14 @@ fn rare_mutants_are_caught() {
             is_caught(mutant, seed, plan_from_env, &mut runs_left),
             "{mutant:?} is no longer caught"
         );
+    }
+}
+
+#[test]
+fn positions_move_safely() {
+    let (_, failures) = search(0..MOVE_SEEDS, Duration::MAX, SimulationPlan::with_moves, 1);
+    if let Some(Failure { plan, error }) = failures.first() {
+        panic!("SARSEN_SIM_MOVES=1 SARSEN_SIM_SEED={}: {error}", plan.seed);
     }
 }
 

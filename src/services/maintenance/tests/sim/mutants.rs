@@ -47,13 +47,23 @@ pub(crate) enum Mutant {
     VersioningWithoutSync,
     /// A leaseholder enforces retention against its own clock, which may be wrong.
     OwnClock,
+    /// A rebuild starts before the old row is sealed (counterexample 19).
+    NoSeal,
+    /// Drives serve the reads of nodes with an outdated row (counterexample 20).
+    ReadAnyRow,
+    /// The target of a copy keeps the records that its source has dropped (counterexample 22).
+    CopyOnlyAdds,
+    /// A copy misses what other nodes commit after its first round (counterexample 23).
+    NoChangeLog,
+    /// A copy omits the queue entries.
+    CopyOmitsQueue,
 }
 
 /// Mutants, and a seed that catches each.
 pub(crate) const CAUGHT: &[(Mutant, u64)] = &[
     (
         Mutant::Disabled(ProtocolRule::RollbackNeedsProof),
-        30_000_000_106,
+        49_000_000_106,
     ),
     (Mutant::Disabled(ProtocolRule::NewestFirst), 1),
     (
@@ -61,20 +71,32 @@ pub(crate) const CAUGHT: &[(Mutant, u64)] = &[
         15_000_000_092,
     ),
     (Mutant::Disabled(ProtocolRule::FailureIsNotAbsence), 1),
-    (Mutant::Disabled(ProtocolRule::NoPartialListing), 265),
+    (
+        Mutant::Disabled(ProtocolRule::NoPartialListing),
+        105_000_000_265,
+    ),
     (Mutant::Disabled(ProtocolRule::ListByQuorum), 17_000_000_106),
     (
         Mutant::Disabled(ProtocolRule::RepairCorruption),
-        2_000_000_061,
+        3_000_000_061,
     ),
-    (Mutant::AcceptAnyFence, 77_000_000_295),
+    (Mutant::AcceptAnyFence, 79_000_000_295),
     (Mutant::DropOlder, 3),
     (Mutant::DropTombstones, 3),
-    (Mutant::RestartInEpoch, 10_000_000_010),
-    (Mutant::AckEarly, 29_000_000_029),
+    (Mutant::RestartInEpoch, 23_000_000_010),
+    (Mutant::AckEarly, 30_000_000_029),
     (Mutant::NoSync, 3),
-    (Mutant::VoteNotSynced, 10_000_000_009),
+    (Mutant::VoteNotSynced, 13_000_000_009),
     (Mutant::VersioningWithoutSync, 2_000_000_033),
+];
+
+/// Mutants that simulations with moves catch, and a seed for each.
+pub(crate) const CAUGHT_BY_MOVES: &[(Mutant, u64)] = &[
+    (Mutant::NoSeal, 364),
+    (Mutant::ReadAnyRow, 39_000_000_000),
+    (Mutant::CopyOnlyAdds, 115),
+    (Mutant::NoChangeLog, 0),
+    (Mutant::CopyOmitsQueue, 5),
 ];
 
 /// Mutants that simulations with object lock catch, and a seed for each.
@@ -92,15 +114,15 @@ pub(crate) const CAUGHT_BY_QUEUE: &[(Mutant, u64)] = &[
     (Mutant::Disabled(ProtocolRule::QueueDropNeedsProof), 0),
     (
         Mutant::Disabled(ProtocolRule::QueueLoadsBeforeDelivery),
-        14_000_000_005,
+        16_000_000_005,
     ),
     (
         Mutant::Disabled(ProtocolRule::QueueFollowsRecord),
-        30_000_000_003,
+        60_000_000_003,
     ),
     (
         Mutant::Disabled(ProtocolRule::QueueMovesWithSlot),
-        43_000_000_013,
+        54_000_000_013,
     ),
 ];
 
@@ -234,6 +256,7 @@ pub(crate) fn commit(
             record_key: record_key.clone(),
             selector: VersionSelector::All,
             frames: InlineFrames::All,
+            membership: Epoch::default(),
         };
         let records = drive.read_records(request).now_or_never();
         let records = records.and_then(Result::ok).unwrap_or_default();
@@ -286,6 +309,7 @@ pub(crate) fn copy_fences(peer: &MemoryDrive, replacement: &MemoryDrive) {
                 record_key: Arc::clone(&record_key),
                 selector: VersionSelector::Latest,
                 frames: InlineFrames::All,
+                membership: Epoch::default(),
             };
             drive.read_records(request).now_or_never()
         };

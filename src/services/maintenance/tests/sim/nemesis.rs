@@ -10,6 +10,7 @@ use tokio::time::{sleep, timeout};
 
 use crate::clients::key;
 use crate::drives::DriveBay;
+use crate::moves::Hazard;
 use crate::mutants::Mutant;
 use crate::node::leaseholder_id;
 use crate::rng::Rng;
@@ -52,6 +53,25 @@ impl FaultSet {
             replacement: rng.one_in(5),
             mirrors: rng.one_in(3),
             raft_wipe: rng.one_in(8),
+            lease_moves: rng.one_in(2),
+        }
+    }
+
+    /// Enables faults less often, because a move starts only while its whole row is healthy.
+    pub(crate) fn for_moves(hazard: Hazard, rng: &mut Rng) -> Self {
+        if hazard == Hazard::None {
+            return Self::default();
+        }
+        Self {
+            kills: rng.one_in(4),
+            power_cuts: rng.one_in(8),
+            partitions: rng.one_in(4),
+            pauses: rng.one_in(6),
+            drives: rng.one_in(3),
+            corruption: hazard == Hazard::Corruption,
+            replacement: hazard == Hazard::DriveLoss,
+            mirrors: rng.one_in(8),
+            raft_wipe: rng.one_in(12) && hazard != Hazard::NodeLoss,
             lease_moves: rng.one_in(2),
         }
     }
@@ -229,7 +249,7 @@ fn partition(world: &World, node: usize, rng: &mut Rng) {
     }
 }
 
-async fn fail_drives(bays: &[Arc<DriveBay>], fault: Fault, duration: Duration) {
+pub(crate) async fn fail_drives(bays: &[Arc<DriveBay>], fault: Fault, duration: Duration) {
     let drives: Vec<_> = bays.iter().map(|bay| bay.drive()).collect();
     drives.iter().for_each(|drive| drive.inject_fault(fault));
     sleep(duration).await;
@@ -238,7 +258,7 @@ async fn fail_drives(bays: &[Arc<DriveBay>], fault: Fault, duration: Duration) {
 }
 
 /// Proposes a command with a short timeout and ignores the result.
-async fn propose(world: &World, node: usize, command: Command) {
+pub(crate) async fn propose(world: &World, node: usize, command: Command) {
     if let Some(services) = world.services(node) {
         let _ = timeout(
             Duration::from_millis(500),
@@ -294,8 +314,8 @@ pub(crate) async fn expire_staged_files(world: Arc<World>, mut rng: Rng) {
 /// Corrupts the victim's copy of a random key.
 fn corrupt_victim(world: &World, rng: &mut Rng) {
     let (set, drive_index) = world.plan.victim;
-    let drive = world.bays[set][drive_index].drive();
     let number = rng.below(world.plan.keys);
+    let drive = world.rows(number)[set][drive_index].drive();
     let record_key = RecordKey::object(world.bucket(), &key(number));
     let records = world.records(&drive, number).unwrap_or_default();
     // Index corruption is a separate case: a drive that detects it is rebuilt.
@@ -320,6 +340,7 @@ impl World {
     /// Ends all transient faults and restarts all stopped nodes.
     pub(crate) fn clear_faults(self: &Arc<Self>) {
         self.restore_links();
+        self.net.clear_impairments();
         for node in 0..self.plan.nodes {
             self.net.pause(node, false);
             self.start(node);

@@ -97,7 +97,7 @@ impl Node {
             nodes: clients.iter().map(DriveClient::node).collect(),
             standard: world.plan.geometry,
             reduced: world.plan.geometry,
-            membership: membership(&cluster_state, &clients[0]),
+            membership: Epoch::default(),
         };
         let (synced_tx, synced_index) = watch::channel(0);
         let forwarder = SimForwarder {
@@ -111,7 +111,7 @@ impl Node {
             transport: Arc::new(forwarder),
             // On wide sets, every other node writes objects above `INLINE_MAX` inline.
             inline_memory: (local.node as u64 % 2) << 20,
-            local_node: Some(NodeId::new(local.node as u64)),
+            local_node: Some(NodeId::new(node_id(local.node))),
             version_mac: Some(VersionMac::new(cluster_state.keyring_root())),
             bucket_state: Arc::new(maintenance::ClusterBucketState::new(&cluster_state)),
             clock: Arc::new(SimClock::new(world, local)),
@@ -120,6 +120,9 @@ impl Node {
         };
         let store = Arc::new(Store::new(deployment(), configs, services));
         store.set_slot_pools(&maintenance::slot_owners(&cluster_state.view().pools));
+        maintenance::apply_layouts(&cluster_state.view(), &store);
+        maintenance::load_layouts(&store).await;
+        export_drives(world, local, &store);
         let (node, start) = leaseholder_id(world, local);
         let sync = StoreSync::new(node, start).run(
             Arc::clone(&cluster_state),
@@ -140,6 +143,12 @@ impl Node {
             Arc::clone(&cluster_state),
             Arc::clone(&store),
         ));
+        tasks.spawn(maintenance::run_layout_agent(
+            node,
+            Arc::clone(&cluster_state),
+            Arc::clone(&store),
+            Arc::clone(maintenance.runner()),
+        ));
         let services = self.services.get_or_init(|| {
             Arc::new(Services {
                 process: local,
@@ -154,6 +163,18 @@ impl Node {
             sleep(DRIVE_POLL_INTERVAL).await;
             sets.iter().flatten().for_each(DriveClient::poll_status);
         }
+    }
+}
+
+fn export_drives(world: &World, local: Process, store: &Store) {
+    for bay in world
+        .bays
+        .iter()
+        .flatten()
+        .filter(|bay| bay.node == local.node)
+    {
+        let (pool, number) = world.address_of(&bay.drive());
+        bay.export(store.export_drive(pool, number));
     }
 }
 
@@ -177,6 +198,7 @@ fn maintenance_config(world: &World) -> MaintenanceConfig {
         upload_max_age: Duration::MAX,
         poll_interval: world.plan.poll_interval,
         max_retry_delay: Duration::from_secs(30),
+        repair: layout::RepairPolicy::default(),
         ..MaintenanceConfig::default()
     }
 }
@@ -285,14 +307,6 @@ async fn allocate_leases(world: Arc<World>, local: Process, cluster_state: Arc<C
     );
 }
 
-/// The membership index of a drive's set.
-fn membership(cluster_state: &ClusterState, drive: &impl Drive) -> Epoch {
-    let identity = drive.identity();
-    cluster_state
-        .view()
-        .membership_epoch(identity.pool, identity.set)
-}
-
 /// Returns a drive's position and ID for a cluster state command.
 pub(crate) fn assignment_of(drive: &MemoryDrive) -> PositionedDrive {
     let identity = drive.identity();
@@ -319,7 +333,7 @@ impl Services {
                 if let Some(replacement) = bay.replacement() {
                     self.admit_drive(&world, bay, &replacement).await;
                 } else if bay.drive().status() == Status::Rebuilding {
-                    self.activate_if_rebuilt(bay).await;
+                    self.activate_if_rebuilt(&world, bay).await;
                 }
             }
         }
@@ -345,7 +359,13 @@ impl Services {
                 .rfind(|peer| peer.drive_index != bay.drive_index)?;
             copy_fences(&peer.drive(), replacement);
         } else {
-            let membership = membership(&self.cluster_state, replacement);
+            let PositionedDrive {
+                pool, set, index, ..
+            } = assignment_of(replacement);
+            let membership = self
+                .cluster_state
+                .view()
+                .admission_epoch((pool, set, index));
             self.store
                 .fence_admitted_drive(replacement, membership)
                 .await
@@ -360,18 +380,27 @@ impl Services {
         }
         world.net.wait_runnable(self.process).await;
         bay.install_replacement();
-        self.store.on_drive_reattached(bay.set, bay.drive_index);
+        let (pool, number) = world.address_of(replacement);
+        self.store.on_drive_reattached(pool, number);
         Some(())
     }
 
     /// Lets a drive count toward quorum once its rebuild is complete.
-    async fn activate_if_rebuilt(&self, bay: &DriveBay) {
+    async fn activate_if_rebuilt(&self, world: &World, bay: &DriveBay) {
         let up_to_date = self.store.healer().verified_drives();
         let drive = bay.drive();
+        let (pool, number) = world.address_of(&drive);
+        let state = self.cluster_state.view();
+        let admissions = state.admissions(pool);
+        let rows = state.layouts[&pool]
+            .rows
+            .iter()
+            .filter(|row| row.drives.contains(&number));
+        let fence = rows.map(|row| row.effective_fence(&admissions)).max();
         let rebuilt = store::VerifiedDrive {
-            set: bay.set,
-            drive_index: bay.drive_index,
-            membership_epoch: membership(&self.cluster_state, &drive),
+            pool,
+            drive: number,
+            membership_epoch: Epoch::from_u64(fence.unwrap_or(0)),
         };
         let assignment = assignment_of(&drive);
         if up_to_date.contains(&rebuilt)

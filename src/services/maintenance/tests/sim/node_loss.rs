@@ -40,7 +40,7 @@ const RAFT_VOTERS_MAX: usize = 7;
 /// How long the running nodes may take to share all slots among themselves.
 const FAILOVER_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long it takes until every node has noticed a change of a drive's status.
-const DETECTION_DELAY: Duration = Duration::from_secs(1);
+pub(crate) const DETECTION_DELAY: Duration = Duration::from_secs(1);
 /// How long replacement drives may take to become voters.
 const REBUILD_TIMEOUT: Duration = Duration::from_secs(120);
 
@@ -93,7 +93,7 @@ impl fmt::Debug for Shape {
 pub(crate) enum WriteEvent {
     /// One more drive has made a record durable.
     Stored {
-        leaseholder: usize,
+        slot: Slot,
         record: (Arc<RecordKey>, SequenceNumber),
     },
     /// A client has received a successful response.
@@ -388,7 +388,7 @@ async fn write_until_loss(world: &World, loss: &LossPlan, workload: &Arc<Workloa
     background.spawn(Arc::clone(workload).run_reader());
     tokio::select! {
         biased;
-        () = wait_for_trigger(loss, events) => {}
+        () = wait_for_trigger(world, loss, events) => {}
         () = async { while writers.join_next().await.is_some() {} } => {}
     }
     tracing::debug!(at = ?world.net.elapsed(), victim = loss.victim, "losing failure domain");
@@ -409,7 +409,11 @@ async fn write_until_loss(world: &World, loss: &LossPlan, workload: &Arc<Workloa
     writers
 }
 
-async fn wait_for_trigger(loss: &LossPlan, mut events: UnboundedReceiver<WriteEvent>) {
+async fn wait_for_trigger(
+    world: &World,
+    loss: &LossPlan,
+    mut events: UnboundedReceiver<WriteEvent>,
+) {
     let mut acknowledged = 0;
     let mut stored = HashMap::new();
     while let Some(event) = events.recv().await {
@@ -424,10 +428,7 @@ async fn wait_for_trigger(loss: &LossPlan, mut events: UnboundedReceiver<WriteEv
             }
             (WriteEvent::Acknowledged, _) => acknowledged += 1,
             (
-                WriteEvent::Stored {
-                    leaseholder,
-                    record,
-                },
+                WriteEvent::Stored { slot, record },
                 Trigger::MidCommit {
                     acks,
                     copies,
@@ -436,7 +437,10 @@ async fn wait_for_trigger(loss: &LossPlan, mut events: UnboundedReceiver<WriteEv
             ) => {
                 let count = stored.entry(record).or_insert(0);
                 *count += 1;
-                let is_target = !from_victim || leaseholder == loss.victim;
+                let is_target = !from_victim
+                    || world
+                        .services(loss.victim)
+                        .is_some_and(|victim| victim.store.holds_lease(slot));
                 if is_target && acknowledged >= acks && *count == copies {
                     return;
                 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use cluster_state::{ClusterState, State};
 use drive::{Drive, Fault, KeySpace, MemoryDrive, RecordKey, Scan, VersionSelector};
 use futures_util::FutureExt;
+use layout::PositionState;
 use store::HealDepth;
 use tokio::runtime::Handle;
 use tokio::time::sleep;
@@ -14,9 +15,10 @@ use types::{RecordHeader, RecordKind};
 
 use crate::clients::{Client, History, key, now};
 use crate::drives::{DRIVE_TIMEOUT, DriveBay, describe_header, describe_key};
-use crate::foreign;
+use crate::moves::Hazard;
 use crate::rng::Rng;
 use crate::world::World;
+use crate::{foreign, move_oracles};
 
 /// How long healing may take after all faults have ended.
 const HEAL_TIMEOUT: Duration = Duration::from_secs(300);
@@ -37,6 +39,14 @@ pub(crate) async fn compare_views(world: Arc<World>, cluster_state: Arc<ClusterS
             tracing::debug!(at = ?world.net.elapsed(), moves = ?view.pools.relocations, "entry {index:x}");
         }
         let mut states = world.states.lock();
+        if let Some(layout) = view
+            .layouts
+            .get(&0)
+            .filter(|layout| layout.plan_revision > 0)
+            && states.range(index..).next().is_none()
+        {
+            move_oracles::observe_layout(&world, layout, index);
+        }
         let first = states.entry(index).or_insert_with(|| Arc::clone(&view));
         // Equal values could still serialize differently in snapshots and backups.
         if *first != view || serialize_state(first) != serialize_state(&view) {
@@ -47,11 +57,12 @@ pub(crate) async fn compare_views(world: Arc<World>, cluster_state: Arc<ClusterS
     }
 }
 
-/// Serializes the state without its leases. Their encoding cannot vary, and it took a tenth of the
-/// CPU time.
+/// Serializes the state without its leases and layouts. Their encoding cannot vary, and would take
+/// much of the CPU time.
 fn serialize_state(state: &State) -> Vec<u8> {
     let without_leases = State {
         leases: Vec::new(),
+        layouts: Default::default(),
         ..state.clone()
     };
     serde_json::to_vec(&without_leases).unwrap()
@@ -66,8 +77,11 @@ pub(crate) async fn monitor_copies(world: Arc<World>, number: usize) {
         let Some(now) = copies(&world, number) else {
             continue;
         };
-        for lost @ (pool, _, header) in &before {
-            if !now.contains(lost) && world.net.is_newest(*pool, record_key.clone(), header) {
+        for lost @ (pool, position, header) in &before {
+            if is_monitored(&world, number, *position)
+                && !now.contains(lost)
+                && world.net.is_newest(*pool, record_key.clone(), header)
+            {
                 let all = before
                     .iter()
                     .filter(|copy| (copy.0, copy.2) == (*pool, *header));
@@ -82,16 +96,34 @@ pub(crate) async fn monitor_copies(world: Arc<World>, number: usize) {
     }
 }
 
-/// Returns the pool, drive index and header of each intact copy of a key, except on the drive
+/// Returns whether a position must have the copies that it had, whichever drive holds it now.
+fn is_monitored(world: &World, number: usize, position: usize) -> bool {
+    if world.plan.moves.is_none() {
+        return true;
+    }
+    let layout = world.layout();
+    let row = &layout.rows[world.slot(number).index()];
+    let bay = world.bay(row.drives[position]);
+    row.state(position) <= PositionState::Switching
+        && bay.drive().status() != drive::Status::Rebuilding
+        && !is_victim(world, bay, position)
+}
+
+fn is_victim(world: &World, bay: &DriveBay, position: usize) -> bool {
+    match world.plan.moves {
+        Some(moves) if moves.hazard == Hazard::Corruption => position == world.plan.victim.1,
+        Some(moves) if moves.hazard != Hazard::DriveLoss => false,
+        _ => (bay.set, bay.drive_index) == world.plan.victim,
+    }
+}
+
+/// Returns the pool, position and header of each intact copy of a key, except on the drive
 /// chosen for corruption or replacement. Returns `None` unless all drives respond.
 fn copies(world: &World, number: usize) -> Option<Vec<(u16, usize, RecordHeader)>> {
     let mut copies = Vec::new();
-    for bay in world
-        .bays
-        .iter()
-        .flatten()
-        .filter(|bay| (bay.set, bay.drive_index) != world.plan.victim)
-    {
+    let rows = world.rows(number);
+    let positions = rows.iter().flat_map(|row| row.iter().enumerate());
+    for (position, bay) in positions.filter(|(position, bay)| !is_victim(world, bay, *position)) {
         let drive = bay.drive();
         let files = bay.drive().files();
         let records = world
@@ -102,7 +134,7 @@ fn copies(world: &World, number: usize) -> Option<Vec<(u16, usize, RecordHeader)
             record.header.kind != RecordKind::Tombstone
                 && record.files.iter().all(|file| files.contains(file))
         });
-        copies.extend(intact.map(|record| (drive.identity().pool, bay.drive_index, record.header)));
+        copies.extend(intact.map(|record| (drive.identity().pool, position, record.header)));
     }
     Some(copies)
 }
@@ -147,6 +179,7 @@ fn reports_healed(world: &World) -> bool {
                 .all(|assignment| assignment.in_quorum)
             && state.buckets.values().all(|bucket| !bucket.deleting)
             && state.pools.relocations.is_empty()
+            && state.layouts.values().all(|layout| layout.is_settled())
     });
     let is_online = |bay: &Arc<DriveBay>| bay.drive().status() == drive::Status::Online;
     is_healthy && world.is_fully_serving() && world.all_bays().all(is_online)
@@ -155,24 +188,29 @@ fn reports_healed(world: &World) -> bool {
 /// Returns all of a drive's records in the bucket.
 fn drive_contents(world: &World, drive: &MemoryDrive) -> Vec<(RecordKey, RecordHeader)> {
     let prefix = world.bucket().as_u64().to_be_bytes().to_vec();
+    scan_drive(drive, prefix).unwrap_or_default()
+}
+
+/// Returns a drive's records with a prefix, or `None` if the scan fails or would block.
+pub(crate) fn scan_drive(
+    drive: &MemoryDrive,
+    prefix: Vec<u8>,
+) -> Option<Vec<(RecordKey, RecordHeader)>> {
     let scan = Scan {
         start: prefix.clone(),
         prefix,
         delimiter: None,
         selector: VersionSelector::All,
         max_records: 10_000,
+        membership: types::Epoch::default(),
     };
-    let page = drive
-        .scan(scan)
-        .now_or_never()
-        .and_then(Result::ok)
-        .unwrap_or_default();
+    let page = drive.scan(scan).now_or_never()?.ok()?;
     let records = page.records.iter().map(|record| {
         let name =
             &page.key_bytes[record.record_key.start as usize..record.record_key.end as usize];
         (RecordKey::from_bytes(name).unwrap(), record.header)
     });
-    records.collect()
+    Some(records.collect())
 }
 
 /// Logs the records of all drives, for debugging.
@@ -238,8 +276,9 @@ pub(crate) async fn check_healed(world: &World) -> Result<(), String> {
 
 /// Checks that every drive has all records and valid shards, and nothing else.
 async fn verify_drives(world: &World) -> Result<(), String> {
-    for set in &world.bays {
-        for number in 0..world.plan.keys {
+    move_oracles::check_released(world)?;
+    for number in 0..world.plan.keys {
+        for set in world.rows(number) {
             // Ignore older records of a version, which drives remove lazily on their next write.
             let newest = |bay: &Arc<DriveBay>| {
                 let mut headers: Vec<RecordHeader> = world
@@ -327,7 +366,7 @@ pub(crate) async fn describe_unhealed(world: &World) -> String {
             }
         }
     }
-    report
+    report + &move_oracles::describe_moves(world)
 }
 
 /// Reads all keys with one random drive offline at a time, without waiting for healing.

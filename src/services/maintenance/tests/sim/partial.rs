@@ -25,11 +25,11 @@ const DAY_MS: i64 = 86_400_000;
 /// The permitted error of cluster time.
 const CLOCK_ERROR_MAX_MS: u64 = 3_000;
 
-const SLOW_SYNCS: Impairment = Impairment {
+pub(crate) const SLOW_SYNCS: Impairment = Impairment {
     sync_delay: Duration::from_millis(500),
     ..Impairment::NONE
 };
-const DISTANT: Impairment = Impairment {
+pub(crate) const DISTANT: Impairment = Impairment {
     link_delay: Duration::from_millis(75),
     ..Impairment::NONE
 };
@@ -134,7 +134,6 @@ pub(crate) async fn run(world: &Arc<World>, plan: PartialPlan) -> Result<(), Str
         create_bucket(world, *node, &format!("during-{node}")).await?;
     }
 
-    world.net.clear_impairments();
     world.clear_faults();
     clients.join_all().await;
     oracles::check_healed(world).await?;

@@ -174,10 +174,7 @@ pub(crate) async fn check(
     if !world.plan.queue {
         return Ok(());
     }
-    let online: BTreeSet<_> = preferred.take(world.plan.geometry.read_quorum()).collect();
-    let offline = world.bays.iter().flatten();
-    let offline = offline.filter(|bay| !online.contains(&bay.drive_index));
-    let offline: Vec<MemoryDrive> = offline.map(|bay| bay.drive()).collect();
+    let offline = surplus_drives(world, preferred);
     for bay in world.bays.iter().flatten() {
         // A drive that lost writes in this power cut would not vote.
         bay.drive().clear_fault(Fault::IgnoreSync);
@@ -197,6 +194,36 @@ pub(crate) async fn check(
         .for_each(|drive| drive.clear_fault(Fault::Offline));
     check_cleaned_up(world).await?;
     check_versions_reported(world)
+}
+
+/// Returns drives without which every row still has a read quorum.
+fn surplus_drives(world: &World, preferred: impl Iterator<Item = usize>) -> Vec<MemoryDrive> {
+    let quorum = world.plan.geometry.read_quorum();
+    if world.plan.moves.is_none() {
+        let online: BTreeSet<_> = preferred.take(quorum).collect();
+        let offline = world
+            .bays
+            .iter()
+            .flatten()
+            .filter(|bay| !online.contains(&bay.drive_index));
+        return offline.map(|bay| bay.drive()).collect();
+    }
+    let layout = world.layout();
+    let rows = BTreeSet::from_iter(layout.rows.iter().map(|row| &row.drives));
+    let mut offline = Vec::new();
+    for (drive, _) in layout.present_drives() {
+        offline.push(drive);
+        if rows
+            .iter()
+            .any(|row| row.iter().filter(|drive| !offline.contains(drive)).count() < quorum)
+        {
+            offline.pop();
+        }
+    }
+    offline
+        .into_iter()
+        .map(|drive| world.bay(drive).drive())
+        .collect()
 }
 
 /// Checks that heal scans remove the delivered entries from the drives that were offline.
@@ -235,8 +262,8 @@ async fn check_cleaned_up(world: &World) -> Result<(), String> {
 /// Checks that the targets know of every version that exists, even if its write was interrupted.
 fn check_versions_reported(world: &World) -> Result<(), String> {
     let events = world.queue.events.lock();
-    for (number, set) in
-        (0..world.plan.keys).flat_map(|number| world.bays.iter().map(move |set| (number, set)))
+    for (number, set) in (0..world.plan.keys)
+        .flat_map(|number| world.rows(number).into_iter().map(move |set| (number, set)))
     {
         let mut records = world.records(&set[0].drive(), number).unwrap_or_default();
         records.sort_by_key(|record| (record.header.version, std::cmp::Reverse(record.header.seq)));

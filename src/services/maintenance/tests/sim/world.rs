@@ -1,16 +1,17 @@
 //! The simulated cluster, the plan that a seed expands to, and the phases of a run.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use cluster_state::{ClusterState, Command, SNAPSHOT_INTERVAL_ENTRIES, State};
+use cluster_state::{ClusterState, Command, SNAPSHOT_INTERVAL_ENTRIES, Shared, State};
 use drive::{
     Drive, DriveRecord, Fault, Identity, InlineFrames, MemoryDrive, RecordKey, RecordsRequest,
     VersionSelector,
 };
 use futures_util::FutureExt;
+use layout::Layout;
 use parking_lot::Mutex;
 use proto::raft::{Response, StatusRequest};
 use store::Versioning;
@@ -22,6 +23,7 @@ use crate::catch_up::{self, Absence};
 use crate::clients::{History, key, run_client};
 use crate::drives::DriveBay;
 use crate::foreign::ForeignWorkload;
+use crate::moves::{self, MovePlan};
 use crate::mutants::Mutant;
 use crate::nemesis::{FaultSet, expire_staged_files, inject_faults, move_leases};
 use crate::net::Net;
@@ -31,6 +33,7 @@ use crate::object_lock::LockWorkload;
 use crate::partial::{self, PartialPlan};
 use crate::queue::{self, QueueOracle};
 use crate::rng::Rng;
+use crate::transport::node_id;
 use crate::{handles, operators, oracles};
 
 /// A run that exceeds this simulated time is considered hung.
@@ -96,6 +99,8 @@ pub(crate) struct SimulationPlan {
     pub(crate) absence: Option<Absence>,
     /// If set, this partial failure replaces them.
     pub(crate) partial: Option<PartialPlan>,
+    /// If set, there are more drives than a row has positions, and the positions move.
+    pub(crate) moves: Option<MovePlan>,
     pub(crate) mutant: Option<Mutant>,
 }
 
@@ -192,6 +197,7 @@ impl SimulationPlan {
             loss: None,
             absence: None,
             partial: None,
+            moves: None,
             mutant: None,
         }
     }
@@ -215,6 +221,10 @@ pub(crate) struct World {
     /// Each of these two faults happens at most once per run.
     pub(crate) drive_replaced: AtomicBool,
     pub(crate) raft_state_wiped: AtomicBool,
+    /// The drives that the next schedule of moves declares lost.
+    pub(crate) lost_drives: Mutex<BTreeSet<u16>>,
+    /// A node that cannot be started.
+    pub(crate) destroyed_node: Mutex<Option<usize>>,
 }
 
 impl World {
@@ -231,20 +241,21 @@ impl World {
             fault_free: AtomicBool::new(true),
             drive_replaced: AtomicBool::new(false),
             bays: Vec::new(),
+            lost_drives: Mutex::default(),
+            destroyed_node: Mutex::default(),
             net,
             plan,
         };
-        let drives = world.plan.geometry.drives();
-        let bay = |set, drive_index| {
-            let node = (set + drive_index) % world.plan.nodes;
+        let plan = &world.plan;
+        let width = plan.geometry.drives();
+        let bay = |number| {
+            let (set, drive_index) = (number / width, number % width);
+            let node = plan.moves.map_or(set + drive_index, |_| number) % plan.nodes;
             DriveBay::new(node, set, drive_index, world.new_drive(set, drive_index))
         };
-        let set = |set| {
-            (0..drives)
-                .map(|drive_index| bay(set, drive_index))
-                .collect()
-        };
-        let bays: Vec<Vec<_>> = (0..world.plan.sets).map(set).collect();
+        let drives = plan.moves.map_or(plan.sets * width, |moves| moves.drives);
+        let bays = Vec::from_iter((0..drives).map(bay));
+        let bays = bays.chunks(width).map(<[_]>::to_vec).collect();
         let mirror = |node| {
             (0..MIRRORS)
                 .map(|drive_index| {
@@ -275,6 +286,7 @@ impl World {
                 .map(|bay| assignment_of(&bay.drive()))
                 .collect(),
             slot_owners: owners.filter(|_| self.plan.pools).collect(),
+            layouts: self.initial_layouts(),
         };
         for command in [bootstrap, operators::create_bucket("bucket", 0)] {
             cluster_state.propose(command).await.unwrap();
@@ -291,6 +303,58 @@ impl World {
             })
             .await;
         }
+    }
+
+    fn initial_layouts(&self) -> BTreeMap<u16, Layout> {
+        let width = u8::try_from(self.plan.geometry.drives()).unwrap();
+        let racks = self.plan.moves.map_or(1, |moves| moves.racks as u64);
+        let pools = self
+            .bays
+            .chunks(if self.plan.pools { 1 } else { usize::MAX });
+        let layouts = pools.map(|sets| {
+            let mut layout = Layout::new(width, sets.iter().flatten().map(|bay| node_id(bay.node)));
+            for entry in layout.drives.iter_mut().filter(|_| racks > 1) {
+                entry.labels.rack = (entry.node % racks).to_string();
+            }
+            layout
+        });
+        (0..).zip(layouts).collect()
+    }
+
+    /// Returns the newest layout of the first pool that any node has applied.
+    pub(crate) fn layout(&self) -> Shared<Layout> {
+        self.states.lock().values().next_back().unwrap().layouts[&0].clone()
+    }
+
+    /// Returns the bay of a drive of the first pool.
+    pub(crate) fn bay(&self, drive: u16) -> &Arc<DriveBay> {
+        self.bays.iter().flatten().nth(drive.into()).unwrap()
+    }
+
+    /// Returns a drive's pool, and its number there.
+    pub(crate) fn address_of(&self, drive: &impl Drive) -> (u16, u16) {
+        let Identity {
+            pool,
+            set,
+            drive_index,
+            ..
+        } = drive.identity();
+        let width = u16::try_from(self.plan.geometry.drives()).unwrap();
+        (pool, set * width + u16::from(drive_index))
+    }
+
+    /// Returns the rows that may store a key: its current one if positions move, or else all.
+    pub(crate) fn rows(&self, number: usize) -> Vec<Vec<Arc<DriveBay>>> {
+        if self.plan.moves.is_none() {
+            return self.bays.clone();
+        }
+        let layout = self.layout();
+        let drives = layout.rows[self.slot(number).index()].drives.iter();
+        vec![drives.map(|drive| Arc::clone(self.bay(*drive))).collect()]
+    }
+
+    pub(crate) fn contended_slots(&self) -> impl Iterator<Item = Slot> {
+        (0..self.plan.keys).map(|number| self.slot(number))
     }
 
     pub(crate) async fn wait_until(&self, condition: impl Fn() -> bool) {
@@ -313,10 +377,7 @@ impl World {
     pub(crate) fn contended_keys(&self, bucket: BucketId) -> Vec<usize> {
         let slot_of = |number| placement::locate(deployment(), bucket, &key(number)).slot;
         let in_slot = |slot| (0..usize::MAX).find(|number| slot_of(*number) == slot);
-        (0..self.plan.keys)
-            .map(|number| self.slot(number))
-            .filter_map(in_slot)
-            .collect()
+        self.contended_slots().filter_map(in_slot).collect()
     }
 
     /// Creates an empty drive with a new ID.
@@ -343,6 +404,9 @@ impl World {
 
     /// Starts a process on a node that has none.
     pub(crate) fn start(self: &Arc<Self>, node: usize) {
+        if *self.destroyed_node.lock() == Some(node) {
+            return;
+        }
         self.nodes.lock()[node].get_or_insert_with(|| {
             let started = Arc::<Node>::default();
             tokio::spawn(Arc::clone(&started).run(Arc::clone(self), self.net.start(node)));
@@ -360,6 +424,7 @@ impl World {
                 bay.roll_back();
             }
             bay.drive().crash();
+            bay.export(None);
         }
     }
 
@@ -409,6 +474,7 @@ impl World {
             record_key: Arc::new(RecordKey::object(self.bucket(), &key(number))),
             selector: VersionSelector::All,
             frames: InlineFrames::All,
+            membership: types::Epoch::default(),
         };
         Some(drive.read_records(request).now_or_never()?.ok()?.to_vec())
     }
@@ -465,6 +531,7 @@ fn start_nemesis(world: &Arc<World>) -> JoinSet<()> {
     for stream in [4, 7] {
         nemesis.spawn(inject_faults(Arc::clone(world), rng(stream)));
     }
+    moves::start_nemesis(world, &mut nemesis);
     if plan.expires_staged {
         nemesis.spawn(expire_staged_files(Arc::clone(world), rng(8)));
     }
@@ -508,7 +575,12 @@ async fn run_phases(world: &Arc<World>) -> Result<(), String> {
     let plan = &world.plan;
     let history = &Arc::new(History::new(world.plan.keys));
     let rng = |stream: usize| Rng::new(plan.seed, u64::try_from(stream).unwrap());
-    world.bootstrap().await;
+    if plan.moves.is_some() {
+        node_loss::bootstrap(world).await?;
+        sleep(node_loss::DETECTION_DELAY).await;
+    } else {
+        world.bootstrap().await;
+    }
     let locks = LockWorkload::prepare(world, history).await;
     let imports = ForeignWorkload::prepare(world, history).await;
     for number in 0..plan.keys {
@@ -549,6 +621,7 @@ async fn run_phases(world: &Arc<World>) -> Result<(), String> {
     work().await?;
     // An operator's last action may have cut a node off from Raft.
     (0..plan.nodes).for_each(|node| world.net.block_raft(node, Duration::ZERO));
+    moves::end_losses(world).await?;
     oracles::read_while_degraded(world, history).await?;
     oracles::check_healed(world).await?;
     // Tasks of killed processes may block forever, but further work must not add to them.

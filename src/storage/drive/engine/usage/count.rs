@@ -1,14 +1,15 @@
 //! Counts the usage that memtables change, and the usage of whole runs.
 
 use std::collections::BTreeMap;
+use std::mem::take;
 use std::ops::Range;
 
-use types::SequenceNumber;
+use types::{SequenceNumber, Slot};
 
-use super::STAMP_BUCKET;
+use super::{ALL_BUCKETS, visit_counters};
 use crate::api::Error;
 use crate::engine::index_value::{IndexValue, decode_seqs, decode_value};
-use crate::engine::keys::{self, RECORDS_START};
+use crate::engine::keys::{self, RECORDS_START, UsageId};
 use crate::engine::shared::EngineState;
 use crate::engine::tree::{SharedMemtable, Tree};
 use crate::index::{MergeIter, ReadMode};
@@ -19,19 +20,33 @@ use crate::usage::{KeyUsage, UsageCounters};
 const LOOKUP_COST: usize = 32;
 /// Index entries per step of a full count.
 const FULL_COUNT_STEP_ENTRIES: usize = if cfg!(test) { 16 } else { 8 << 10 };
+/// A full count returns its differences in portions of about this many, to bound memory.
+const CORRECTION_ENTRIES: usize = if cfg!(test) { 4 } else { 16 << 10 };
 
-/// Differences of counters in two's complement, by bucket ID.
-pub(super) type Deltas = BTreeMap<u64, UsageCounters>;
+/// Differences of counters in two's complement.
+pub(super) type Deltas = BTreeMap<UsageId, UsageCounters>;
 
 /// The `(created_seq, seq)` of a memtable entry, and its record unless it is a deletion.
 type ChangedRecord = ((SequenceNumber, SequenceNumber), Option<IndexValue>);
 
-/// Adds `delta` to the counters of a bucket.
-pub(super) fn add(deltas: &mut Deltas, bucket: u64, delta: UsageCounters) {
+/// Adds `delta` to the counters with the key `id`.
+pub(super) fn add<K: Ord>(sums: &mut BTreeMap<K, UsageCounters>, id: K, delta: UsageCounters) {
     if !delta.is_zero() {
-        let counters = deltas.entry(bucket).or_default();
+        let counters = sums.entry(id).or_default();
         counters.combine(delta, u64::wrapping_add);
     }
+}
+
+/// Adds the usage of a key to its bucket.
+fn add_to_bucket(deltas: &mut Deltas, key: &RecordKey, slot: Slot, delta: UsageCounters) {
+    for slot in [None, Some(slot)] {
+        add(deltas, (key.bucket().as_u64(), slot), delta);
+    }
+}
+
+fn add_stored_bytes(deltas: &mut Deltas, slot: Slot, bytes: u64) {
+    let counters = deltas.entry((ALL_BUCKETS, Some(slot))).or_default();
+    counters.bytes = counters.bytes.wrapping_add(bytes);
 }
 
 fn add_record(usage: &mut KeyUsage, record: &IndexValue) {
@@ -109,8 +124,12 @@ impl<'a> ChangeCounter<'a> {
         self.budget = self.budget.saturating_sub(LOOKUP_COST);
         let mut before = KeyUsage::default();
         let mut after = KeyUsage::default();
+        let mut slot = changed
+            .iter()
+            .find_map(|(_, record)| Some(record.as_ref()?.slot));
         let mut changed = changed.iter().peekable();
         let mut visit = |value: &IndexValue| {
+            slot = Some(value.slot);
             let header = &value.header;
             let id = (header.created_seq, header.seq);
             let mut is_replaced = false;
@@ -145,63 +164,124 @@ impl<'a> ChangeCounter<'a> {
         }
         let oldest = changed.filter_map(|(_, record)| record.as_ref());
         oldest.for_each(|record| add_record(&mut after, record));
-        let mut delta = after.finish(parsed.space());
-        delta.combine(before.finish(parsed.space()), u64::wrapping_sub);
-        add(&mut self.deltas, parsed.bucket().as_u64(), delta);
+        let Some(slot) = slot else { return };
+        let (mut delta, stored_after) = after.finish(parsed.space());
+        let (before, stored_before) = before.finish(parsed.space());
+        delta.combine(before, u64::wrapping_sub);
+        add_to_bucket(&mut self.deltas, &parsed, slot, delta);
+        add_stored_bytes(
+            &mut self.deltas,
+            slot,
+            stored_after.wrapping_sub(stored_before),
+        );
     }
 }
 
-/// Compares the counters in a snapshot of the runs with the records in the same snapshot.
+/// Compares the counters in a snapshot of the runs with the records in the same snapshot, one
+/// bucket at a time.
 ///
 /// The runs stay open until it is dropped, even if they are compacted meanwhile.
 pub(super) struct FullCount {
-    iter: MergeIter,
+    flushed: Tree,
+    records: MergeIter,
     /// The key whose records are being counted.
-    record_key: Option<RecordKey>,
+    record_key: Option<(RecordKey, Slot)>,
     key_usage: KeyUsage,
+    /// The usage of the bucket that is being counted.
+    bucket_usage: Deltas,
+    /// The stored bytes of all keys so far.
+    stored_bytes: Deltas,
+    /// The IDs of the buckets that have been counted, but not compared yet.
+    uncompared: Range<u64>,
+    /// The differences that have not been returned yet.
     deltas: Deltas,
 }
 
 impl FullCount {
-    pub(super) fn new(flushed: &Tree) -> Result<Self, Error> {
+    pub(super) fn new(flushed: Tree) -> Result<Self, Error> {
         Ok(Self {
-            // The counters sort directly before the records.
-            iter: flushed.iter_from(&keys::usage_key(STAMP_BUCKET + 1))?,
+            records: flushed.iter_from(&RECORDS_START)?,
+            flushed,
             record_key: None,
             key_usage: KeyUsage::default(),
+            bucket_usage: Deltas::new(),
+            stored_bytes: Deltas::new(),
+            uncompared: 1..1,
             deltas: Deltas::new(),
         })
     }
 
-    /// Reads some entries. After the last one, returns what must be added to the counters.
-    pub(super) fn step(&mut self) -> Result<Option<Deltas>, Error> {
-        for _ in 0..FULL_COUNT_STEP_ENTRIES {
-            let Some((key, value)) = self.iter.next_entry()? else {
-                self.begin_key(None);
-                self.deltas.retain(|_, delta| !delta.is_zero());
-                return Ok(Some(std::mem::take(&mut self.deltas)));
-            };
-            let Some(value) = value else { continue };
-            if let Some(bucket) = keys::usage_bucket(key) {
-                let delta = self.deltas.entry(bucket).or_default();
-                delta.combine(keys::parse_usage(value), u64::wrapping_sub);
-            } else if let Some(record) = decode_value(key, value) {
-                let record_key = record_key_of(key);
-                if self.record_key.as_ref().map(RecordKey::as_bytes) != Some(record_key) {
-                    let next = RecordKey::from_bytes(record_key);
-                    self.begin_key(next);
-                }
-                add_record(&mut self.key_usage, &record);
+    /// Reads some entries. It may return differences that must be added to the counters, and
+    /// whether they are the last.
+    pub(super) fn step(&mut self) -> Result<Option<(Deltas, bool)>, Error> {
+        let mut cost = 0;
+        while cost < FULL_COUNT_STEP_ENTRIES {
+            if self.deltas.len() >= CORRECTION_ENTRIES {
+                return Ok(Some((take(&mut self.deltas), false)));
+            } else if !self.uncompared.is_empty() {
+                let counted = take(&mut self.bucket_usage);
+                cost += LOOKUP_COST + counted.len();
+                let next = self.compare(self.uncompared.start, counted)?;
+                self.uncompared.start = next.min(self.uncompared.end);
+            } else if self.uncompared.end == u64::MAX {
+                let counted = take(&mut self.stored_bytes);
+                self.compare(ALL_BUCKETS, counted)?;
+                return Ok(Some((take(&mut self.deltas), true)));
+            } else {
+                cost += 1;
+                self.count_next_record()?;
             }
         }
         Ok(None)
     }
 
-    fn begin_key(&mut self, next: Option<RecordKey>) {
-        let key_usage = std::mem::take(&mut self.key_usage);
-        if let Some(finished) = std::mem::replace(&mut self.record_key, next) {
-            let counters = key_usage.finish(finished.space());
-            add(&mut self.deltas, finished.bucket().as_u64(), counters);
+    /// Records how a bucket's counters differ from `counted`. Returns the next bucket that may have
+    /// counters, or `u64::MAX`.
+    fn compare(&mut self, bucket: u64, mut counted: Deltas) -> Result<u64, Error> {
+        let mut subtract = |id, value: &[u8]| {
+            let delta = counted.entry(id).or_default();
+            delta.combine(keys::parse_usage(value), u64::wrapping_sub);
+        };
+        let mut next = u64::MAX;
+        for slot in [None, Some(Slot::new(0))] {
+            next = next.min(visit_counters(
+                &self.flushed,
+                (bucket, slot),
+                bucket + 1,
+                &mut subtract,
+            )?);
+        }
+        self.deltas
+            .extend(counted.into_iter().filter(|(_, delta)| !delta.is_zero()));
+        Ok(next)
+    }
+
+    fn count_next_record(&mut self) -> Result<(), Error> {
+        let Some((key, value)) = self.records.next_entry()? else {
+            self.begin_key(None);
+            self.uncompared.end = u64::MAX;
+            return Ok(());
+        };
+        if let Some(record) = value.and_then(|value| decode_value(key, value)) {
+            let record_key = record_key_of(key);
+            if self.record_key.as_ref().map(|(key, _)| key.as_bytes()) != Some(record_key) {
+                let next = RecordKey::from_bytes(record_key);
+                self.begin_key(next.map(|key| (key, record.slot)));
+            }
+            add_record(&mut self.key_usage, &record);
+        }
+        Ok(())
+    }
+
+    fn begin_key(&mut self, next: Option<(RecordKey, Slot)>) {
+        if let Some((key, _)) = &next {
+            self.uncompared.end = key.bucket().as_u64();
+        }
+        let key_usage = take(&mut self.key_usage);
+        if let Some((finished, slot)) = std::mem::replace(&mut self.record_key, next) {
+            let (counters, stored_bytes) = key_usage.finish(finished.space());
+            add_to_bucket(&mut self.bucket_usage, &finished, slot, counters);
+            add_stored_bytes(&mut self.stored_bytes, slot, stored_bytes);
         }
     }
 }

@@ -7,10 +7,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proptest::prelude::*;
-use types::{BucketId, ObjectKey, RecordHeader, RecordKind, VersionId};
+use types::{BucketId, ObjectKey, RecordHeader, RecordKind, Slot, SlotMask, VersionId};
 
 use super::{
-    Accuracy, Correction, MAX_CORRECTED_BUCKETS_IF_FULL, is_full_count_due, prepare_flush,
+    Accuracy, Correction, MAX_CORRECTED_ENTRIES_IF_FULL, is_full_count_due, prepare_flush,
 };
 use crate::api::{Commit, Discard, Drive, Record, Scan, VersionSelector};
 use crate::encryption::tests::secret;
@@ -39,6 +39,18 @@ fn open(dir: &TempDir) -> LocalDrive {
 fn object(bucket: u64, name: u16) -> RecordKey {
     let key = ObjectKey::parse(&format!("key {name:05}")).unwrap();
     RecordKey::object(BucketId::from_u64(bucket), &key)
+}
+
+/// Spreads keys over three slots, including the one that `mark_committed` applies to.
+fn slot_of(key: &RecordKey) -> Slot {
+    let sum: u16 = key.as_bytes().iter().copied().map(u16::from).sum();
+    Slot::new(commit("unused", 1, 0).fence.slot.number() + sum % 3)
+}
+
+/// Returns the slot of one key, and all other slots.
+fn split_masks() -> Vec<SlotMask> {
+    let one = slot_of(&object(1, 0)).into();
+    vec![one, SlotMask::all().without(one)]
 }
 
 impl Fixture {
@@ -77,6 +89,7 @@ impl Fixture {
         let mut next = commit("unused", self.history.len() as u64 + 1, 0);
         let mut record = Record::clone(&next.record);
         edit(&mut record.header);
+        next.fence.slot = slot_of(&key);
         next.record_key = Arc::new(key);
         next.record = Arc::new(record);
         self.history.push(next.clone());
@@ -100,8 +113,29 @@ impl Fixture {
     }
 
     fn usage(&self) -> Option<DriveUsage> {
-        let usage = self.runtime.block_on(self.drive.usage(0..u64::MAX));
+        self.usage_in(vec![SlotMask::all()])?.pop()
+    }
+
+    fn usage_in(&self, masks: Vec<SlotMask>) -> Option<Vec<DriveUsage>> {
+        let usage = self.runtime.block_on(self.drive.usage(0..u64::MAX, masks));
         usage.unwrap()
+    }
+
+    fn stored_bytes(&self) -> Vec<u64> {
+        let bytes = self.runtime.block_on(self.drive.stored_bytes_by_slot());
+        bytes.unwrap().unwrap()
+    }
+
+    /// Replaces stored counters with 7 bytes.
+    fn falsify(&self, id: keys::UsageId) {
+        let value = keys::usage_value(UsageCounters {
+            bytes: 7,
+            ..UsageCounters::default()
+        });
+        let tree = self.drive.shared.tree();
+        tree.active
+            .write()
+            .insert(&keys::usage_key(id), Some(&value));
     }
 
     /// Returns the bytes in bucket 1.
@@ -123,13 +157,14 @@ impl Fixture {
     }
 
     /// Counts usage from a scan of all records, without the code under test.
-    fn count_all(&self) -> BTreeMap<BucketId, UsageCounters> {
+    fn count_all(&self, mask: SlotMask) -> BTreeMap<BucketId, UsageCounters> {
         let scan = Scan {
             start: Vec::new(),
             prefix: Vec::new(),
             delimiter: None,
             selector: VersionSelector::All,
             max_records: usize::MAX,
+            membership: types::Epoch::default(),
         };
         let page = self.runtime.block_on(self.drive.scan(scan)).unwrap();
         let mut keys: BTreeMap<RecordKey, BTreeMap<VersionId, RecordHeader>> = BTreeMap::new();
@@ -146,7 +181,7 @@ impl Fixture {
             let mut live: Vec<_> = versions.into_values().collect();
             live.retain(|header| header.kind != RecordKind::Tombstone);
             live.sort_by_key(|header| Reverse(header.created_seq));
-            if !live.is_empty() {
+            if !live.is_empty() && mask.contains(slot_of(&key)) {
                 count_key(buckets.entry(key.bucket()).or_default(), key.space(), &live);
             }
         }
@@ -155,11 +190,18 @@ impl Fixture {
     }
 
     fn assert_matches_full_count(&self) {
-        let expected = DriveUsage {
-            buckets: self.count_all(),
+        let expected = |mask| DriveUsage {
+            buckets: self.count_all(mask),
             lag: Duration::ZERO,
         };
-        assert_eq!(self.usage(), Some(expected));
+        let split = Vec::from_iter(split_masks().into_iter().map(expected));
+        assert_eq!(self.usage_in(split_masks()).as_ref(), Some(&split));
+        assert_eq!(self.usage(), Some(expected(SlotMask::all())));
+        let stored = self.stored_bytes();
+        for (mask, usage) in split_masks().into_iter().zip(split) {
+            let is_empty = mask.iter().all(|slot| stored[slot.index()] == 0);
+            assert_eq!(is_empty, usage.buckets.is_empty());
+        }
     }
 }
 
@@ -185,7 +227,9 @@ fn count_key(counters: &mut UsageCounters, space: KeySpace, live: &[RecordHeader
                     .filter(|header| header.kind == RecordKind::Object)
             };
             counters.bytes += objects().map(|header| header.size).sum::<u64>();
-            objects().for_each(|header| counters.parities[header.geometry.parity()] += 1);
+            objects()
+                .filter(|header| header.size > 0)
+                .for_each(|header| counters.parities[header.geometry.parity()] += 1);
             counters.versions += objects().filter(has_id).count() as u64;
             counters.delete_markers += (live.len() - objects().count()) as u64;
             let versions = live.iter().filter(has_id).count() as u64;
@@ -374,15 +418,12 @@ fn verification_corrects_wrong_counters() {
     let mut fixture = Fixture::new();
     fixture.put_all(0..5);
     fixture.drive.flush();
-    let wrong = UsageCounters {
-        bytes: 7,
-        ..UsageCounters::default()
-    };
+    let stored_bytes = fixture.stored_bytes();
     for bucket in [1, 2] {
-        let key = keys::usage_key(bucket);
-        let value = keys::usage_value(wrong);
-        let tree = fixture.drive.shared.tree();
-        tree.active.write().insert(&key, Some(&value));
+        fixture.falsify((bucket, None));
+    }
+    for bucket in [0, 1, 5, 6, 9] {
+        fixture.falsify((bucket, Some(slot_of(&object(1, 0)))));
     }
     fixture.drive.flush();
     fixture.drive.request_verification();
@@ -392,6 +433,9 @@ fn verification_corrects_wrong_counters() {
         "reported until they are corrected"
     );
     fixture.finish_full_count();
+    assert_eq!(fixture.stored_bytes(), stored_bytes);
+    fixture.commit(object(9, 0), |_| {});
+    fixture.drive.flush();
     fixture.assert_matches_full_count();
 }
 
@@ -423,14 +467,15 @@ fn large_correction_waits_while_drive_is_full() {
     fixture.put_all(0..1);
     fixture.drive.close();
     let shared = &fixture.drive.shared;
-    let buckets = MAX_CORRECTED_BUCKETS_IF_FULL + 1;
+    let buckets = MAX_CORRECTED_ENTRIES_IF_FULL + 1;
     let delta = UsageCounters {
         bytes: 7,
         ..UsageCounters::default()
     };
     shared.usage.request_full_count();
     shared.usage.state.lock().correction = Some(Correction {
-        deltas: Arc::new((1..).take(buckets).map(|id| (id, delta)).collect()),
+        deltas: Arc::new((1..).take(buckets).map(|id| ((id, None), delta)).collect()),
+        is_last: true,
         invalidations: 0,
     });
     let end = LogPosition {
@@ -460,8 +505,10 @@ fn read_returns_only_requested_buckets() {
         if is_flushed {
             fixture.drive.flush();
         }
-        let usage = fixture.runtime.block_on(fixture.drive.usage(2..4));
-        let buckets = usage.unwrap().unwrap().buckets.into_keys();
+        let usage = fixture
+            .runtime
+            .block_on(fixture.drive.usage(2..4, vec![SlotMask::all()]));
+        let buckets = usage.unwrap().unwrap().remove(0).buckets.into_keys();
         assert_eq!(buckets.map(BucketId::as_u64).collect::<Vec<_>>(), [2, 3]);
     }
 }
@@ -514,7 +561,7 @@ fn late_version_counts_as_current_only_if_it_ranks_highest() {
         let mut usage = crate::usage::KeyUsage::default();
         usage.add_record(&version(2, RecordKind::Object, late_ms, true), 0);
         usage.add_record(&version(1, RecordKind::DeleteMarker, 2, false), 0);
-        let counters = usage.finish(crate::KeySpace::Objects);
+        let (counters, _) = usage.finish(crate::KeySpace::Objects);
         assert_eq!((counters.objects, counters.versions), (objects, 1));
     }
 }
@@ -561,4 +608,82 @@ fn new_version_is_counted_without_reading_a_whole_long_history() {
     fixture.put_all(0..1);
     fixture.drive.flush();
     fixture.assert_matches_full_count();
+}
+
+#[test]
+fn slots_are_read_only_for_partial_masks_and_changed_buckets() {
+    let mut fixture = Fixture::new();
+    let bytes_in = |fixture: &Fixture, masks| {
+        fixture.usage_in(masks).unwrap()[0].buckets[&BucketId::from_u64(1)].bytes
+    };
+    fixture.put_all(0..3);
+    fixture.drive.flush();
+    assert_eq!(bytes_in(&fixture, split_masks()), 10);
+    fixture.falsify((1, Some(slot_of(&object(1, 0)))));
+    fixture.commit(object(2, 0), |_| {});
+    fixture.drive.flush();
+    assert_eq!(bytes_in(&fixture, split_masks()), 10);
+    let occupied = (0..3).map(|name| slot_of(&object(1, name))).collect();
+    assert_eq!(bytes_in(&fixture, vec![occupied]), 30);
+    assert_eq!(bytes_in(&fixture, split_masks()[..1].to_vec()), 7);
+}
+
+#[test]
+fn cached_sums_are_refreshed_if_changes_in_two_slots_cancel_out() {
+    let mut fixture = Fixture::new();
+    for sizes in [[10, 20], [20, 10]] {
+        for (name, size) in (0..).zip(sizes) {
+            fixture.commit(object(1, name), |header| header.size = size);
+        }
+        fixture.drive.flush();
+        fixture.assert_matches_full_count();
+    }
+}
+
+#[test]
+fn stored_bytes_include_shards_and_records_of_all_key_spaces() {
+    let mut fixture = Fixture::new();
+    let (bucket, name) = (BucketId::from_u64(2), ObjectKey::parse("k").unwrap());
+    for (key, size) in [
+        (object(1, 0), 1 << 20),
+        (RecordKey::upload(bucket, &name, seq_at(1)), 0),
+        (RecordKey::part(bucket, &name, seq_at(1), 1), 5 << 20),
+    ] {
+        let slot = slot_of(&key).index();
+        let before = fixture.stored_bytes()[slot];
+        fixture.commit(key, |header| header.size = size);
+        // The records have two data shards.
+        let overhead = fixture.stored_bytes()[slot] - before - size / 2;
+        assert!((200..600).contains(&overhead), "{overhead}");
+        fixture.drive.flush();
+    }
+}
+
+#[test]
+fn partial_correction_does_not_validate_counters() {
+    let mut fixture = Fixture::new();
+    fixture.disable_counters();
+    for bucket in 1..8 {
+        fixture.commit(object(bucket, 0), |_| {});
+    }
+    fixture = fixture.restart();
+    while fixture.drive.shared.usage.flushes() == 0 && fixture.step_full_count() {}
+    fixture = fixture.restart();
+    assert_eq!(fixture.usage(), None);
+    fixture.finish_full_count();
+    fixture.assert_matches_full_count();
+}
+
+#[test]
+fn counters_round_trip_and_omit_zeros() {
+    let mut counters = UsageCounters {
+        bytes: 300,
+        objects: 1,
+        ..UsageCounters::default()
+    };
+    assert_eq!(keys::usage_value(counters), [0x15, 0b101, 0xac, 2, 1]);
+    for (shift, field) in counters.fields_mut().enumerate() {
+        *field = u64::MAX >> shift;
+    }
+    assert_eq!(keys::parse_usage(&keys::usage_value(counters)), counters);
 }

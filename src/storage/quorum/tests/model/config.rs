@@ -116,10 +116,10 @@ pub(crate) enum Mutant {
     ReleasedDriveVotes,
     /// Counterexample 21: leaseholders send their commits to a learner too.
     LearnerTakesCommits,
-    /// Counterexample 22: the source of a move keeps collecting tombstones.
-    SourceDiscards,
-    /// Counterexample 22: a drive regains a slot with its old records.
-    KeepReleasedData,
+    /// Counterexample 22: the target keeps the records that the source has dropped.
+    CopyOnlyAdds,
+    /// Counterexample 23: the copy ends before the source is vacated.
+    NoLastRound,
     /// Counterexample 23: the target votes after copying a source that is not sealed.
     CopyUnsealedSource,
     /// Counterexample 24: the source drops its records before the target votes.

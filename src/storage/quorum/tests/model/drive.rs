@@ -2,7 +2,7 @@
 
 use crate::config::{Config, Mutant};
 use crate::record::{Record, Records, pack_records, present};
-use crate::state::{Drive, Message, MessageKind, Role};
+use crate::state::{Drive, Message, MessageKind};
 
 /// Whether a drive accepted a request.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -42,9 +42,7 @@ impl Drive {
                 self.floor = self.floor.max(record.epoch());
                 self.mark_committed(|stored| stored.epoch() < record.epoch(), config);
             }
-            // The target may already have what a tombstone hides (rule 12).
-            MessageKind::Discard
-                if self.role == Role::Source && !config.has(Mutant::SourceDiscards) => {}
+
             MessageKind::Discard => {
                 let is_discarded = |stored: Record| {
                     stored.same_as(record)

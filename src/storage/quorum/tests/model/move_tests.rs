@@ -82,10 +82,10 @@ fn two_successive_moves() {
         programs: &[&[Put]],
         ..config
     });
-    // The first move seals the source or a majority.
+    // The first move is a copy or a rebuild.
     for prefix in [
-        "StartMove Vacate Seal AdmitTarget CopyDone Release StartMove",
-        "StartMove Vacate Seal Seal AdmitTarget RebuildReads RebuildReads RebuildDone Release",
+        "StartMove Vacate Seal CopyDone Release StartMove",
+        "StartMove DeclareLost Seal Seal AdmitTarget RebuildReads RebuildReads RebuildDone Release",
     ] {
         check_bounded(Config { prefix, ..config });
     }
@@ -100,7 +100,7 @@ fn move_during_a_lease_transfer() {
     };
     check_bounded(config);
     check_bounded(Config {
-        prefix: "StartMove StartCommit Deliver Vacate Seal AdmitTarget Grant",
+        prefix: "StartMove StartCommit Deliver DeclareLost Seal AdmitTarget Grant",
         ..config
     });
 }
@@ -163,7 +163,7 @@ fn counterexample_21_learner_takes_commits() {
         epochs: 2,
         programs: &[&[Put, Get, Get], &[PutIfAbsent]],
         prefix: "StartMove StartCommit Deliver Grant FencedRead FencedReadAndDecide StartCommit \
-                 Deliver Vacate Seal AdmitTarget CopyDone Read ReadAndReturn Deliver Deliver",
+                 Deliver Vacate Seal CopyDone Read ReadAndReturn Deliver Deliver",
         ..MOVE
     };
     compare(Mutant::LearnerTakesCommits, config);
@@ -176,24 +176,25 @@ fn counterexample_22_tombstone_is_collected_during_the_copy() {
                  Deliver Grant FencedRead FencedRead FencedReadAndDecide Deliver Deliver Vacate",
         ..COLLECTION
     };
-    compare(Mutant::SourceDiscards, config);
+    compare(Mutant::CopyOnlyAdds, config);
 }
 
+/// The source keeps an object whose tombstone is collected, and is later the target of a move.
 #[test]
-fn counterexample_22_tombstone_is_collected_before_a_drive_regains_the_slot() {
-    let config = Config {
+fn drive_regains_the_slot_after_a_collection() {
+    check_bounded(Config {
         moves: 2,
-        prefix: "StartMove Vacate Seal AdmitTarget CopyDone Release LearnMembership FencedRead \
-                 FencedReadAndDecide StartCommit Deliver Deliver Deliver Deliver Deliver Deliver \
-                 Grant FencedRead FencedRead FencedReadAndDecide Deliver Deliver StartMove Vacate",
+        prefix: "StartMove Vacate Seal CopyDone LearnMembership FencedRead FencedReadAndDecide \
+                 StartCommit Deliver Deliver Deliver Deliver Deliver Deliver Grant FencedRead \
+                 FencedRead FencedReadAndDecide Deliver Deliver Release StartMove",
         ..COLLECTION
-    };
-    compare(Mutant::KeepReleasedData, config);
+    });
 }
 
 #[test]
 fn counterexample_23_copy_of_an_unsealed_source() {
     assert_detected(Mutant::CopyUnsealedSource, MOVE);
+    assert_detected(Mutant::NoLastRound, MOVE);
 }
 
 #[test]

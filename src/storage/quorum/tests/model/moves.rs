@@ -6,7 +6,7 @@ use quorum::{DriveMask, can_vacate, is_sealed};
 
 use crate::config::Mutant;
 use crate::model::{Model, Step, Successors};
-use crate::record::{pack_records, present};
+use crate::record::{Record, Records, present};
 use crate::state::{ClusterState, Drive, Mode, MovePhase, Phase, Role, State};
 
 impl Model {
@@ -22,19 +22,39 @@ impl Model {
         let mut step = |step, next: Option<State>| {
             out.extend(next.filter(|next| next != state).map(|next| (step, next)));
         };
-        let phase = state.cluster_state.move_phase;
-        step(Step::CopyToTarget, self.copy_to(state, source, target));
-        for drive in state.members_of(state.cluster_state.sealing_row) {
-            // The source is sealed later if it was unreachable.
-            if phase == MovePhase::Vacated || phase == MovePhase::Admitted && drive == source {
-                step(Step::Seal { drive }, seal(state, drive));
+        let sealing_row = state.cluster_state.sealing_row;
+        match state.cluster_state.move_phase {
+            MovePhase::Copying => {
+                step(Step::CopyToTarget, self.mirror(state, source, target));
+                step(
+                    Step::Vacate,
+                    self.may_vacate(state, source)
+                        .then(|| vacate(state, source)),
+                );
+                step(
+                    Step::DeclareLost,
+                    self.declare_lost(vacate(state, source), target),
+                );
             }
-        }
-        match phase {
-            MovePhase::Copying => step(Step::Vacate, self.vacate(state, source)),
-            MovePhase::Vacated => step(Step::AdmitTarget, self.admit_target(state, source, target)),
-            MovePhase::Admitted => {
+            MovePhase::Vacated => {
+                // Other drives seal too, but nothing depends on it.
+                step(Step::Seal { drive: source }, seal(state, source));
                 step(Step::CopyDone, self.finish_copy(state, source, target));
+                step(Step::Resume, Some(resume(state, source, target)));
+                step(Step::DeclareLost, self.declare_lost(state.clone(), target));
+            }
+            MovePhase::Sealing => {
+                for drive in state.members_of(sealing_row) {
+                    step(Step::Seal { drive }, seal(state, drive));
+                }
+                step(
+                    Step::AdmitTarget,
+                    self.is_sealed(state, source)
+                        .then(|| admit(state, target, Mode::Rebuilding)),
+                );
+            }
+            MovePhase::Admitted => {
+                step(Step::Merge, self.merge(state, source, target));
                 step(Step::Release, self.release(state, source, target));
                 self.request_heal(state, target, out);
             }
@@ -88,17 +108,20 @@ impl Model {
         }
     }
 
-    /// Copies the source's records with their marks. The target must not vote yet.
-    fn copy_to(&self, state: &State, source: usize, target: usize) -> Option<State> {
-        let may_copy = matches!(state.drives[target].mode, Mode::Learner | Mode::Rebuilding);
-        if !may_copy || state.drives[source].mode != Mode::Voting {
+    /// Gives the target exactly the source's records, with their marks.
+    fn mirror(&self, state: &State, source: usize, target: usize) -> Option<State> {
+        if (state.drives[source].mode, state.drives[target].mode) != (Mode::Voting, Mode::Learner) {
             return None;
         }
         let mut next = state.clone();
         let target = &mut next.drives[target];
+        // A round visits only what has changed on the source, so it misses a learner's own commits.
+        if !self.config.has(Mutant::CopyOnlyAdds) && !self.config.has(Mutant::LearnerTakesCommits) {
+            target.records = Records::default();
+        }
         for record in present(&state.drives[source].records) {
             target.has_capacity(record).then_some(())?;
-            target.commit(record.with_mark(false), &self.config);
+            target.commit(record, &self.config);
             if record.is_marked() {
                 target.mark_committed(|stored| stored.same_as(record), &self.config);
             }
@@ -106,52 +129,67 @@ impl Model {
         Some(next)
     }
 
-    fn vacate(&self, state: &State, source: usize) -> Option<State> {
+    fn may_vacate(&self, state: &State, source: usize) -> bool {
         let row = state.cluster_state.row;
         // The cluster state may not know of a failure.
         let votes = |drive: &Drive| matches!(drive.mode, Mode::Voting | Mode::Failed);
         let voters = positions(state, row, |drive| votes(&state.drives[drive]));
-        let position = state.members_of(row).position(|drive| drive == source)?;
-        if !can_vacate(self.drives(), position, voters) && !self.config.has(Mutant::VacateAnyTime) {
-            return None;
-        }
-        let mut next = change_row(state, |drive| drive != source);
-        next.cluster_state.sealing_row = row;
-        next.cluster_state.move_phase = MovePhase::Vacated;
-        Some(next)
+        let position = state.members_of(row).position(|drive| drive == source);
+        position.is_some_and(|position| can_vacate(self.drives(), position, voters))
+            || self.config.has(Mutant::VacateAnyTime)
     }
 
-    fn admit_target(&self, state: &State, source: usize, target: usize) -> Option<State> {
-        let old_row = state.cluster_state.sealing_row;
-        let vacated = positions(state, old_row, |drive| drive == source);
-        let sealed = positions(state, old_row, |drive| state.drives[drive].row > old_row);
-        let may_admit = is_sealed(self.drives(), vacated, sealed)
-            || self.config.has(Mutant::NoSeal)
-            || self.config.has(Mutant::SealReadQuorum)
-                && sealed.len() >= self.geometry.read_quorum();
-        may_admit.then_some(())?;
-        let mut next = change_row(state, |_| true);
-        next.cluster_state.move_phase = MovePhase::Admitted;
-        let cluster_state = next.cluster_state;
-        let target = &mut next.drives[target];
-        target.rows |= 1 << cluster_state.row;
-        if target.mode == Mode::Learner {
-            target.mode = Mode::Rebuilding;
-            target.fence = cluster_state.membership;
-            target.row = cluster_state.row;
-        }
-        Some(next)
-    }
-
-    /// Lets the target vote after a complete copy of the sealed source. This needs no quorum.
+    /// Admits the target as a voter, after a last copy of the sealed source. This needs no quorum.
     fn finish_copy(&self, state: &State, source: usize, target: usize) -> Option<State> {
         let is_frozen = state.drives[source].row > state.cluster_state.sealing_row
             || self.config.has(Mutant::CopyUnsealedSource);
         if !is_frozen || self.config.has(Mutant::AlwaysRebuild) {
             return None;
         }
-        let mut next = self.copy_to(state, source, target)?;
-        next.drives[target].mode = Mode::Voting;
+        let copied = self.mirror(state, source, target)?;
+        let copied = if self.config.has(Mutant::NoLastRound) {
+            state
+        } else {
+            &copied
+        };
+        Some(admit(copied, target, Mode::Voting))
+    }
+
+    /// Gives up a vacated source if the others can rebuild it, and deletes the partial copy.
+    fn declare_lost(&self, mut state: State, target: usize) -> Option<State> {
+        state.drives[target].records = Records::default();
+        state.cluster_state.move_phase = MovePhase::Sealing;
+        self.can_rebuild(&state).then_some(state)
+    }
+
+    fn can_rebuild(&self, state: &State) -> bool {
+        voter_count(state) >= self.geometry.read_quorum().max(self.geometry.data())
+    }
+
+    fn is_sealed(&self, state: &State, source: usize) -> bool {
+        let old_row = state.cluster_state.sealing_row;
+        let vacated = positions(state, old_row, |drive| drive == source);
+        let sealed = positions(state, old_row, |drive| state.drives[drive].row > old_row);
+        is_sealed(self.drives(), vacated, sealed)
+            || self.config.has(Mutant::NoSeal)
+            || self.config.has(Mutant::SealReadQuorum)
+                && sealed.len() >= self.geometry.read_quorum()
+    }
+
+    /// Lets a lost source that has returned add the records that the row has. The rebuild restarts.
+    fn merge(&self, state: &State, source: usize, target: usize) -> Option<State> {
+        (state.drives[target].mode == Mode::Rebuilding).then_some(())?;
+        let mut next = seal(state, source)?;
+        let is_in_row = |record: &Record| {
+            let members = state.members_of(state.cluster_state.row);
+            members
+                .flat_map(|drive| present(&state.drives[drive].records))
+                .any(|stored| stored.same_as(*record))
+        };
+        for record in present(&state.drives[source].records).filter(is_in_row) {
+            next.drives[target].has_capacity(record).then_some(())?;
+            next.drives[target].commit(record, &self.config);
+        }
         next.rebuild = Default::default();
         Some(next)
     }
@@ -171,8 +209,7 @@ impl Model {
         if source.mode == Mode::Failed {
             return Some(next);
         }
-        let kept = present(&source.records).filter(|_| self.config.has(Mutant::KeepReleasedData));
-        source.records = pack_records(kept.collect());
+        source.records = Records::default();
         if self.config.has(Mutant::ReleasedDriveVotes) {
             source.row = 0;
         } else {
@@ -199,19 +236,23 @@ impl Model {
 
     /// Returns whether fewer than R drives of the row vote, although none has failed.
     pub(crate) fn move_breaks_quorum(&self, state: &State) -> bool {
-        let members = state.members_of(state.cluster_state.row);
-        let voters = members.filter(|drive| state.drives[*drive].mode == Mode::Voting);
         // A row of one drive is unavailable between its last copy and the end of the move.
         self.config.moves > 0
             && self.drives() > 1
             && state.cluster_state.failures == 0
-            && voters.count() < self.geometry.read_quorum()
+            && voter_count(state) < self.geometry.read_quorum()
     }
 
-    /// Returns whether a move is still under way, and its target has not failed.
+    /// Returns whether a move is under way and must be able to finish. It need not if its target has
+    /// failed, or if a failure follows the loss of the source and leaves too few voters.
     pub(crate) fn is_moving(&self, state: &State) -> bool {
+        let is_rebuild = matches!(
+            state.cluster_state.move_phase,
+            MovePhase::Sealing | MovePhase::Admitted
+        );
         let mut drives = state.drives.iter();
         drives.any(|drive| drive.role == Role::Target && drive.mode != Mode::Failed)
+            && (!is_rebuild || self.can_rebuild(state))
     }
 }
 
@@ -239,12 +280,51 @@ fn change_row(state: &State, keep: impl Fn(usize) -> bool) -> State {
     next
 }
 
+fn voter_count(state: &State) -> usize {
+    let members = state.members_of(state.cluster_state.row);
+    members
+        .filter(|drive| state.drives[*drive].mode == Mode::Voting)
+        .count()
+}
+
+fn vacate(state: &State, source: usize) -> State {
+    let mut next = change_row(state, |drive| drive != source);
+    next.cluster_state.sealing_row = state.cluster_state.row;
+    next.cluster_state.move_phase = MovePhase::Vacated;
+    next
+}
+
+/// Gives the vacant position to a drive. If that is the learner, it continues in `mode`.
+fn admit(state: &State, drive: usize, mode: Mode) -> State {
+    let mut next = change_row(state, |_| true);
+    next.cluster_state.move_phase = MovePhase::Admitted;
+    let drive = &mut next.drives[drive];
+    drive.rows |= 1 << next.cluster_state.row;
+    if drive.mode == Mode::Learner {
+        (drive.mode, drive.row) = (mode, state.cluster_state.row);
+        drive.fence = state.cluster_state.membership;
+    }
+    next
+}
+
+/// Returns the position to the source, and releases the target.
+fn resume(state: &State, source: usize, target: usize) -> State {
+    let mut next = admit(state, source, Mode::Voting);
+    next.drives[source].role = Role::None;
+    let target = &mut next.drives[target];
+    (target.role, target.shard, target.records) = Default::default();
+    if target.mode == Mode::Learner {
+        target.mode = Mode::Spare;
+    }
+    next
+}
+
 /// Makes a drive reject all requests from before the position was vacated.
 fn seal(state: &State, drive: usize) -> Option<State> {
     state.drives[drive].responds().then_some(())?;
     let mut next = state.clone();
     let drive = &mut next.drives[drive];
     drive.fence = drive.fence.max(state.cluster_state.membership);
-    drive.row = state.cluster_state.row;
+    drive.row = state.cluster_state.sealing_row + 1;
     Some(next)
 }

@@ -23,7 +23,14 @@ impl Model {
             // A read can start on a node that has missed any number of row changes.
             let rows = match responses.received {
                 0 => 0..=state.cluster_state.row,
-                _ => responses.row..=responses.row,
+                // It continues when a vacant position is filled.
+                _ => {
+                    responses.row
+                        ..=responses
+                            .row
+                            .next_multiple_of(2)
+                            .min(state.cluster_state.row)
+                }
             };
             let members = |row| state.members_of(row).map(move |drive| (row, drive));
             for (row, drive) in rows.flat_map(members) {

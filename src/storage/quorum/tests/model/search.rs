@@ -115,7 +115,7 @@ pub(crate) fn explore(model: &Model, limit: usize) -> Report {
 }
 
 /// Visits all states, and checks that each can reach one in which no move is under way. Further
-/// failures and lease grants do not count as progress.
+/// failures, lease grants and abandoning the move do not count as progress.
 pub(crate) fn check_progress(model: &Model) -> Report {
     let start = model.canonical(model.initial_state());
     let mut ids: HashMap<u64, u32, BuildHasherDefault<IdentityHasher>> = HashMap::default();
@@ -139,7 +139,7 @@ pub(crate) fn check_progress(model: &Model) -> Report {
             });
             if !matches!(
                 step,
-                Step::Fail { .. } | Step::Grant { .. } | Step::Renew { .. }
+                Step::Fail { .. } | Step::Resume | Step::Grant { .. } | Step::Renew { .. }
             ) {
                 predecessors[id as usize].push(number);
             }

@@ -40,7 +40,10 @@ pub(crate) enum Role {
 pub(crate) enum MovePhase {
     #[default]
     Copying,
+    /// The source no longer serves, and copies its last changes.
     Vacated,
+    /// The source was declared lost, although it may be running.
+    Sealing,
     Admitted,
 }
 
@@ -181,7 +184,8 @@ pub(crate) struct ClusterState {
     pub(crate) failures: u8,
     pub(crate) moves: u8,
     pub(crate) move_phase: MovePhase,
-    /// The current version of the row, and the one before a position was last vacated.
+    /// The current version of the row, and the one before a position was last vacated. Odd
+    /// versions have a vacant position.
     pub(crate) row: u8,
     pub(crate) sealing_row: u8,
 }

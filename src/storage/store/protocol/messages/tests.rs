@@ -227,6 +227,16 @@ fn arb_op() -> impl Strategy<Value = KeyOp> {
             is_resumed: true
         })),
         Just(KeyOp::HealDryRun(HealDepth::Records)),
+        Just(KeyOp::ChangeParity {
+            version: VersionId::Null,
+            limits: crate::ParityLimits {
+                standard_min: 3,
+                standard_max: 4,
+                reduced_min: 1,
+                reduced_max: 2
+            },
+            is_resumed: true
+        }),
     ]
 }
 

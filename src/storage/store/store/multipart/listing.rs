@@ -10,12 +10,13 @@ use types::{BucketId, RecordHeader, SequenceNumber, Timestamp};
 
 use crate::commit::rewrite::fetch_record;
 use crate::error::Error;
-use crate::list::scan::SetScan;
+use crate::list::scan::QuorumScan;
 use crate::list::{CurrentView, prefix_end};
 use crate::multipart::Upload;
 use crate::record::location::UploadLocation;
 use crate::record::metadata::{MetadataDecodeError, ObjectMetadata};
 use crate::set::ErasureSet;
+use crate::set::pool::PoolPart;
 use crate::store::multipart::Multipart;
 
 /// How many records are read, or uploads aborted, concurrently.
@@ -94,7 +95,7 @@ impl<'a> Multipart<'a> {
         Box::pin(async move {
             let found = self
                 .store
-                .list_across_pools(|sets| async move { self.scan_uploads(&sets, request).await });
+                .list_across_pools(|parts| async move { self.scan_uploads(&parts, request).await });
             let mut found = found.await?;
             let truncated = found.len() > request.max_entries;
             found.truncate(request.max_entries);
@@ -107,13 +108,13 @@ impl<'a> Multipart<'a> {
         })
     }
 
-    /// Returns a page of the open uploads in `sets`, without reading their metadata.
+    /// Returns a page of the open uploads in `parts`, without reading their metadata.
     pub(crate) async fn list_headers(
         self,
-        sets: &[Arc<ErasureSet>],
+        parts: &[PoolPart],
         request: &UploadsRequest,
     ) -> Result<Vec<(UploadLocation, RecordHeader)>, Error> {
-        let entries = self.scan_uploads(sets, request).await?.into_iter();
+        let entries = self.scan_uploads(parts, request).await?.into_iter();
         let uploads = entries.filter_map(|(_, upload)| upload);
         let headers = uploads.map(|(header, upload_loc, _)| (upload_loc, header));
         Ok(headers.take(request.max_entries).collect())
@@ -122,17 +123,18 @@ impl<'a> Multipart<'a> {
     /// Returns the sorted entries of a page, plus one more to detect truncation.
     async fn scan_uploads(
         self,
-        sets: &[Arc<ErasureSet>],
+        parts: &[PoolPart],
         request: &UploadsRequest,
     ) -> Result<Vec<ScannedEntry>, Error> {
         let limit = request.max_entries + 1;
-        let divisors = self.store.pools.snapshot().share_divisors(sets);
+        let listed_slots = PoolPart::count_slots(parts);
         let mut starts = Vec::new();
-        for (set, divisor) in sets.iter().zip(divisors) {
+        for part in parts {
             starts.push(async move {
                 let is_grouped = |key: &str| common_prefix(request, key).is_some();
                 let scan = build_scan(request, limit);
-                let mut scan = SetScan::start_share(set, scan, divisor, is_grouped).await?;
+                let mut scan =
+                    QuorumScan::start_share(part, scan, listed_slots, is_grouped).await?;
                 let first = self.next_entry(&mut scan, request).await?;
                 Ok::<_, Error>(first.map(|first| (first, scan)))
             });
@@ -160,13 +162,13 @@ impl<'a> Multipart<'a> {
     /// Returns the next upload or common prefix of one set.
     async fn next_entry(
         self,
-        scan: &mut SetScan,
+        scan: &mut QuorumScan,
         request: &UploadsRequest,
     ) -> Result<Option<ScannedEntry>, Error> {
-        let set = Arc::clone(&scan.set);
-        while let Some((upload_loc, header)) = self.next_upload(&set, scan).await? {
+        while let Some((upload_loc, header)) = self.next_upload(scan).await? {
             let Some(prefix) = common_prefix(request, upload_loc.key.as_str()) else {
                 let key = upload_loc.key.as_str().to_owned();
+                let set = scan.part.pool.set(upload_loc.upload.slot);
                 return Ok(Some((key, Some((header, upload_loc, set)))));
             };
             let start = prefix_end(RecordKey::prefix(request.bucket, KeySpace::Uploads, prefix));
@@ -181,8 +183,7 @@ impl<'a> Multipart<'a> {
     /// Returns the next upload of a scan that is neither completed nor aborted.
     async fn next_upload(
         self,
-        set: &Arc<ErasureSet>,
-        scan: &mut SetScan,
+        scan: &mut QuorumScan,
     ) -> Result<Option<(UploadLocation, RecordHeader)>, Error> {
         while let Some(entry) = scan.next::<CurrentView>().await? {
             let record_key = RecordKey::from_bytes(&entry.record_key).ok_or(Error::Damaged)?;
@@ -191,7 +192,10 @@ impl<'a> Multipart<'a> {
             let header = match entry.listing {
                 ListDecision::Include(header) => Some(header),
                 ListDecision::Omit => None,
-                ListDecision::Undecided => set.listed_current(&upload_loc.upload).await?,
+                ListDecision::Undecided => {
+                    let set = scan.part.pool.set(upload_loc.upload.slot);
+                    set.listed_current(&upload_loc.upload).await?
+                }
             };
             if let Some(header) = header {
                 return Ok(Some((upload_loc, header)));
@@ -217,11 +221,11 @@ impl<'a> Multipart<'a> {
         now: Timestamp,
     ) -> BoxFuture<'a, Result<AbortedPage, Error>> {
         Box::pin(async move {
-            let set = self.store.set_by_id(set)?;
-            let Some(bucket) = next_bucket(set, position).await? else {
+            let part = &self.store.partition(set)?;
+            let Some(bucket) = next_bucket(part, position).await? else {
                 return Ok(AbortedPage::default());
             };
-            let page = self.abort_page(set, bucket, position, before, now).await;
+            let page = self.abort_page(part, bucket, position, before, now).await;
             let mut page = page.unwrap_or_else(AbortedPage::from);
             let following = bucket.as_u64().checked_add(1);
             page.next = page.next.or(following.map(|id| id.to_be_bytes().to_vec()));
@@ -238,13 +242,13 @@ impl<'a> Multipart<'a> {
     pub fn abort_all(self, bucket: BucketId, now: Timestamp) -> BoxFuture<'a, Result<u64, Error>> {
         Box::pin(async move {
             let mut aborted = 0;
-            for set in &self.store.pools.sets_in_use(&self.store.sets) {
+            for part in &self.store.parts_in_use() {
                 let no_cutoff = Timestamp::from_millis(u64::MAX);
                 let mut next = Some(Vec::new());
                 let mut last_error = None;
                 while let Some(position) = next {
                     let mut page = self
-                        .abort_page(set, bucket, &position, no_cutoff, now)
+                        .abort_page(part, bucket, &position, no_cutoff, now)
                         .await?;
                     aborted += page.aborted;
                     last_error = page.errors.pop().or(last_error);
@@ -259,7 +263,7 @@ impl<'a> Multipart<'a> {
     /// Processes the bucket's uploads from the index key `position`.
     async fn abort_page(
         self,
-        set: &Arc<ErasureSet>,
+        part: &PoolPart,
         bucket: BucketId,
         position: &[u8],
         before: Timestamp,
@@ -272,22 +276,30 @@ impl<'a> Multipart<'a> {
             delimiter: None,
             selector: VersionSelector::Latest,
             max_records: ABORT_PAGE_LEN + 1,
+            membership: types::Epoch::default(),
         };
-        let mut scan = SetScan::start(set, scan).await?;
+        let mut scan = QuorumScan::start(part.clone(), scan).await?;
         let mut page = AbortedPage::default();
         let mut expired = Vec::new();
-        while let Some((upload_loc, header)) = self.next_upload(set, &mut scan).await? {
+        while let Some((upload_loc, header)) = self.next_upload(&mut scan).await? {
             if page.scanned == ABORT_PAGE_LEN as u64 {
                 page.next = Some(upload_loc.upload.record_key.as_bytes().to_vec());
                 break;
             }
             page.scanned += 1;
-            if header.modified < before && !set.has_abort_rule(&upload_loc, &header) {
+            if header.modified < before
+                && !part
+                    .pool
+                    .set(upload_loc.upload.slot)
+                    .has_abort_rule(&upload_loc, &header)
+            {
                 expired.push(upload_loc);
             }
         }
-        let aborts = stream::iter(expired)
-            .map(|upload_loc| async move { self.abort_upload_in(set, &upload_loc, now).await });
+        let aborts = stream::iter(expired).map(|upload_loc| async move {
+            let set = part.pool.set(upload_loc.upload.slot);
+            self.abort_upload_in(&set, &upload_loc, now).await
+        });
         let mut aborts = aborts.buffer_unordered(CONCURRENCY);
         while let Some(result) = aborts.next().await {
             match result {
@@ -338,6 +350,7 @@ fn build_scan(request: &UploadsRequest, max_records: usize) -> Scan {
         delimiter: None,
         selector: VersionSelector::Latest,
         max_records,
+        membership: types::Epoch::default(),
     }
 }
 
@@ -374,15 +387,16 @@ async fn load_entry(scanned: ScannedEntry) -> Result<ListedUpload, Error> {
 }
 
 /// Returns the lowest bucket ID, from the index key `from`, that has records in the set.
-async fn next_bucket(set: &Arc<ErasureSet>, from: &[u8]) -> Result<Option<BucketId>, Error> {
+async fn next_bucket(part: &PoolPart, from: &[u8]) -> Result<Option<BucketId>, Error> {
     let scan = Scan {
         start: from.to_vec(),
         prefix: Vec::new(),
         delimiter: None,
         selector: VersionSelector::Latest,
         max_records: 1,
+        membership: types::Epoch::default(),
     };
-    let entry = SetScan::start(set, scan)
+    let entry = QuorumScan::start(part.clone(), scan)
         .await?
         .next::<CurrentView>()
         .await?;

@@ -170,6 +170,7 @@ async fn discard(
         record_key: Arc::clone(&commit.record_key),
         selector: VersionSelector::All,
         frames: InlineFrames::All,
+        membership: Epoch::default(),
     };
     let records = drive.read_records(request).await.unwrap_or_default();
     let records = records
@@ -355,7 +356,7 @@ impl Drive for DriveLink {
         }
     }
 
-    fn log_positions(&self) -> (u64, Vec<(u8, u64)>) {
+    fn log_positions(&self) -> (u64, Vec<(u16, u64)>) {
         let drive = self.bay.local();
         drive.map_or_else(Default::default, |drive| drive.log_positions())
     }

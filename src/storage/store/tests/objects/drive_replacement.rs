@@ -206,8 +206,8 @@ impl Scenario {
     /// Runs one round of the rebuild. Returns whether that finished it.
     async fn rebuild(&self, leaseholder: &Process) -> bool {
         let drive = VerifiedDrive {
-            set: 0,
-            drive_index: usize::from(self.schedule.replaced_drive),
+            pool: 0,
+            drive: u16::from(self.schedule.replaced_drive),
             membership_epoch: Epoch::new(0, self.cluster_state.lock().membership),
         };
         let verified = leaseholder
@@ -288,6 +288,7 @@ async fn raise_fence(
         record_key: record_key(&history.key),
         selector: VersionSelector::Latest,
         frames: InlineFrames::All,
+        membership: Epoch::default(),
     };
     drive.read_records(request).await.map(drop)
 }

@@ -70,6 +70,16 @@ fn with_mac() -> StoreServices {
     }
 }
 
+#[tokio::test(start_paused = true)]
+async fn version_stays_authentic_after_parity_change() {
+    let store = Fixture::new(5, 1).store_with(1, with_mac());
+    let version = put(&store, Versioning::Enabled, &envelope(1, 1)).await;
+    crate::parity::change(&store, version, 3).await.unwrap();
+    let found = store.find(bucket(), &key("k"), None).await.unwrap();
+    assert_eq!(found.header.geometry.parity(), 3);
+    assert!(found.metadata.version_mac.is_some());
+}
+
 #[tokio::test]
 async fn rewrap_fails_if_object_was_overwritten() {
     let store = Fixture::new(2, 2).store_with(1, with_mac());

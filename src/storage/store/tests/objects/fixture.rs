@@ -346,6 +346,7 @@ pub(crate) async fn headers(drive: &MemoryDrive, name: &str) -> Vec<RecordHeader
         record_key: record_key(name),
         selector: VersionSelector::All,
         frames: InlineFrames::All,
+        membership: Epoch::default(),
     };
     let records = drive.read_records(request).await.unwrap();
     records.iter().map(|record| record.header).collect()

@@ -28,7 +28,7 @@ fn start(fixture: &Fixture) -> Arc<Store> {
 }
 
 /// Returns a version of day 5. Higher numbers are a nanosecond newer, but have lower IDs.
-fn version(number: u8) -> ForeignVersion {
+pub(crate) fn version(number: u8) -> ForeignVersion {
     ForeignVersion {
         replaces_later: false,
         id: VersionId::Versioned(SequenceNumber::from_bytes([200 - number; 16])),
@@ -38,7 +38,7 @@ fn version(number: u8) -> ForeignVersion {
     }
 }
 
-async fn import(
+pub(crate) async fn import(
     store: &Store,
     name: &str,
     version: ForeignVersion,

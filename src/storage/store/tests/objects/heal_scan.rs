@@ -136,7 +136,10 @@ async fn wiped_drive_is_rebuilt() {
 /// Runs one round of a rebuild, and returns the drives that it completed.
 pub(crate) async fn verified_drives(store: &Store) -> Vec<usize> {
     let verified = store.healer().rebuild_all().await;
-    verified.iter().map(|drive| drive.drive_index).collect()
+    verified
+        .iter()
+        .map(|drive| usize::from(drive.drive))
+        .collect()
 }
 
 #[tokio::test(start_paused = true)]

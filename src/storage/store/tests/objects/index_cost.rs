@@ -142,7 +142,8 @@ impl Deployment {
                     inline: None,
                     queued: Vec::new(),
                 };
-                let set = &self.drives[2 * location.set(self.drives.len() / 2)..][..2];
+                let set =
+                    &self.drives[2 * (location.slot.index() % (self.drives.len() / 2))..][..2];
                 commits.extend(set.iter().map(|drive| drive.commit(commit.clone())));
             }
             try_join_all(commits).await.unwrap();

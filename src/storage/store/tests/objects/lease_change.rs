@@ -138,7 +138,7 @@ impl Drive for HookedDrive {
     fn meta_scan(&self, prefix: Bytes) -> DriveFuture<Vec<(Bytes, Bytes)>> {
         self.drive.meta_scan(prefix)
     }
-    fn log_positions(&self) -> (u64, Vec<(u8, u64)>) {
+    fn log_positions(&self) -> (u64, Vec<(u16, u64)>) {
         self.drive.log_positions()
     }
 }

@@ -43,6 +43,7 @@ async fn inject_interrupted_write(from: &[MemoryDrive], to: &[MemoryDrive]) {
             record_key: record_key("k"),
             selector: VersionSelector::All,
             frames: InlineFrames::All,
+            membership: Epoch::default(),
         });
         let found = records.await.unwrap().remove(0);
         let mut record = found.record.unwrap();

@@ -218,8 +218,8 @@ async fn every_pool_is_healed_and_scrubbed_and_its_drives_replaced() {
     let found = run_scan(&store, HealDepth::Records).await;
     assert_eq!((found.repaired, found.unhealed), (40, 0));
     let verified = store.healer().rebuild_all().await;
-    let count_in = |set| verified.iter().filter(|drive| drive.set == set).count();
-    assert_eq!([count_in(0), count_in(1), count_in(2)], [1, 1, 1]);
+    let verified = Vec::from_iter(verified.iter().map(|drive| (drive.pool, drive.drive)));
+    assert_eq!(verified, [(0, 2), (1, 2), (1, 5)]);
     pools
         .0
         .iter()

@@ -22,6 +22,10 @@ export function fetchAdvisor(signal?: AbortSignal) {
 
 /** Describes only drives and quorums. The advisor decides whether the deployment is healthy. */
 export function describeHealth(map: FaultMap) {
+  const drives = map.sets.flatMap((set) => set.drives);
+  if (map.status === "healthy" && drives.some((drive) => drive.state === "offline")) {
+    return { ...HEALTH.healthy, label: "All drives in use online" };
+  }
   return HEALTH[map.status];
 }
 

@@ -38,6 +38,7 @@ const PAUSE_EFFECTS: Record<string, string> = {
   rewrap: "Objects keep their old master keys.",
   "replication-scan": "Existing and failed versions are not replicated. New writes are.",
   rebalance: "Rebalances and decommissions do not finish.",
+  parity: "Stored objects keep their parity, and extra parity keeps using space.",
   bulk: "Users' restores, and their deletions, copies and moves of folders, do not finish.",
 };
 

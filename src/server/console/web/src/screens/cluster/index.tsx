@@ -1,6 +1,7 @@
 import { TabbedPage } from "../common/tabbed-page";
 import { Drives } from "./drives";
 import { Heal } from "./heal";
+import { Layout } from "./layout";
 import { Nodes } from "./nodes";
 import { Overview } from "./overview";
 import { Pools } from "./pools";
@@ -12,6 +13,7 @@ const VIEWS = {
   nodes: Nodes,
   drives: Drives,
   heal: Heal,
+  layout: Layout,
   pools: Pools,
   update: Update,
 };

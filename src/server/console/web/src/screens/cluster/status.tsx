@@ -18,8 +18,10 @@ export const DRIVE_STATES: Record<MapDrive["state"], { tone: Tone; label: string
 /** Describes how many further failures are tolerated, such as "2 drives or 1 node". */
 export function formatTolerance(tolerance: Tolerance | null): string {
   if (!tolerance) return "Unavailable";
-  const { drives, nodes } = tolerance;
-  return plural(drives, "drive") + (nodes ? ` or ${plural(nodes, "node")}` : "");
+  const { drives, nodes, racks, zones } = tolerance;
+  const domains = Object.entries({ node: nodes, rack: racks, zone: zones });
+  const tolerated = domains.flatMap(([noun, count]) => (count ? [plural(count, noun)] : []));
+  return [plural(drives, "drive"), ...tolerated].join(" or ");
 }
 
 export function Usage({ total, free }: { total: number; free: number }) {

@@ -34,14 +34,16 @@ function describeReport(report?: AdvisorReport): { tone: Tone; label: string } {
 }
 
 function countUnhealthy(set: MapSet): number {
-  return set.drives.filter((drive) => drive.state !== "online").length;
+  return set.drives.filter((drive) => !drive.unused && drive.state !== "online").length;
 }
 
 function HealthCard({ map, report }: { map: FaultMap; report?: AdvisorReport }) {
   const { tone, label } = describeReport(report);
   const { nodes, sets, usableBytes, usableFreeBytes } = map;
   const drives = sets.flatMap((set) => set.drives);
-  const [weakest] = sets.toSorted((a, b) => countUnhealthy(b) - countUnhealthy(a));
+  const [weakest] = sets
+    .filter((set) => set.inUse)
+    .toSorted((a, b) => countUnhealthy(b) - countUnhealthy(a));
   const used = usableBytes - usableFreeBytes;
   return (
     <section class="card home-health" aria-label="Cluster health">

@@ -1,0 +1,344 @@
+//! `admin layout`: add, drain and remove nodes and drives.
+
+use std::time::Duration;
+
+use admin_types::layout::{
+    DomainTolerance, LayoutAddition, LayoutDrive, LayoutEdits, LayoutPlan, LayoutRemoval,
+    LayoutStatus,
+};
+use clap::{Args, Subcommand};
+use http::Method;
+use s3_client::{AdminRequest, S3Client};
+use serde_json::json;
+
+use crate::error::Error;
+use crate::output::{Output, format_size, format_table};
+use crate::session::Session;
+
+/// How often `--wait` requests the status.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+
+/// Subcommands of `admin layout`.
+#[derive(Subcommand)]
+pub(crate) enum LayoutCommand {
+    /// Show the drives, the progress of moves, and what is safe to unplug.
+    Status(PoolArgs),
+    /// Register new drives or nodes. They stay empty until `apply`. Needs the root credentials.
+    Add {
+        #[command(flatten)]
+        scope: PoolArgs,
+        /// Drive URLs, or paths on a single node. Ellipses are allowed.
+        #[arg(required = true, value_name = "ENDPOINT")]
+        endpoints: Vec<String>,
+        /// Rack of the new nodes.
+        #[arg(long)]
+        rack: Option<String>,
+        /// Zone of the new nodes.
+        #[arg(long)]
+        zone: Option<String>,
+        /// Store only the cluster state there, so that the node can be a Raft voter.
+        #[arg(long)]
+        witness: bool,
+    },
+    /// Show the data that `apply` would move, and the capacity and fault tolerance afterwards.
+    Plan(EditArgs),
+    /// Move data so that all drives, including new ones, fill in proportion to their size.
+    Apply {
+        #[command(flatten)]
+        edits: EditArgs,
+        /// Apply the plan even if it lowers fault tolerance.
+        #[arg(long)]
+        force: bool,
+        /// Show the progress until the moves are complete. They continue if this is interrupted.
+        #[arg(long)]
+        wait: bool,
+    },
+    /// Stop the remaining moves. Data that has moved stays where it is.
+    Cancel(PoolArgs),
+    /// Permanently remove drained or unused drives or nodes.
+    Remove {
+        #[command(flatten)]
+        scope: PoolArgs,
+        /// Nodes as HOST:PORT, or drives as URLs or paths. Ellipses are allowed.
+        #[arg(required = true, value_name = "TARGET")]
+        targets: Vec<String>,
+        /// Remove destroyed hardware that was not drained. DATA LOSS: objects with too few shards
+        /// on other drives are lost permanently. Needs the root credentials.
+        #[arg(long)]
+        force: bool,
+    },
+}
+
+/// Selects a deployment and one of its pools.
+#[derive(Args)]
+pub(crate) struct PoolArgs {
+    /// Server alias.
+    alias: String,
+    /// Pool number. Needed only if several pools are in use and nothing else identifies one.
+    #[arg(long, value_name = "N")]
+    pool: Option<u16>,
+}
+
+/// Arguments of `plan` and `apply`.
+#[derive(Args)]
+pub(crate) struct EditArgs {
+    #[command(flatten)]
+    scope: PoolArgs,
+    /// Move all data off a node (HOST:PORT) or a drive (URL or path). Ellipses are allowed.
+    #[arg(long, value_name = "TARGET")]
+    drain: Vec<String>,
+    /// Use a draining or drained node or drive again.
+    #[arg(long, value_name = "TARGET")]
+    undrain: Vec<String>,
+    /// Set the rack and zone of a node. An empty value removes them.
+    #[arg(long, value_name = "NODE=[ZONE/]RACK", value_parser = parse_label)]
+    label: Vec<(String, String)>,
+}
+
+fn parse_label(text: &str) -> Result<(String, String), &'static str> {
+    let (node, labels) = text
+        .split_once('=')
+        .ok_or("expected NODE=RACK or NODE=ZONE/RACK")?;
+    Ok((node.to_owned(), labels.to_owned()))
+}
+
+impl EditArgs {
+    /// Sends the edits, and prints the resulting plan.
+    async fn send(self, request: AdminRequest<'_>, output: Output) -> Result<LayoutPlan, Error> {
+        let edits = LayoutEdits {
+            pool: self.scope.pool,
+            drain: self.drain,
+            undrain: self.undrain,
+            labels: self.label.into_iter().collect(),
+        };
+        let (plan, json) = request.json(&edits).read_document().await?;
+        output.print(json, format_plan(&plan))?;
+        Ok(plan)
+    }
+}
+
+impl LayoutCommand {
+    fn scope(&self) -> &PoolArgs {
+        match self {
+            Self::Status(scope)
+            | Self::Cancel(scope)
+            | Self::Add { scope, .. }
+            | Self::Remove { scope, .. } => scope,
+            Self::Plan(edits) | Self::Apply { edits, .. } => &edits.scope,
+        }
+    }
+
+    pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
+        let client = session.client(&session.parse_remote(&self.scope().alias)?.alias)?;
+        let (pool, output) = (self.scope().pool, session.output);
+        let post = |path| AdminRequest::new(&client, Method::POST, path);
+        match self {
+            Self::Status(_) => {
+                for status in fetch_status(&client, pool).await? {
+                    output.print(json!(status), format_status(&status))?;
+                }
+                Ok(())
+            }
+            Self::Add {
+                endpoints,
+                rack,
+                zone,
+                witness,
+                ..
+            } => {
+                let addition = LayoutAddition {
+                    pool,
+                    endpoints,
+                    rack: rack.unwrap_or_default(),
+                    zone: zone.unwrap_or_default(),
+                    witness,
+                };
+                post("layout/add").json(&addition).send().await?;
+                let line = format!(
+                    "Registered {}. Run `admin layout status` to check that the drives are online.",
+                    addition.endpoints.join(" ")
+                );
+                output.print(json!(addition), line)
+            }
+            Self::Plan(edits) => edits.send(post("layout/plan"), output).await.map(drop),
+            Self::Apply { edits, force, wait } => {
+                let request = post("layout/apply").query("force", &force.to_string());
+                let plan = edits.send(request, output).await?;
+                if wait {
+                    wait_until_settled(&client, &plan, output).await?;
+                } else if !output.json {
+                    output.print_line("Applied. Run `admin layout status` to see the progress.")?;
+                }
+                Ok(())
+            }
+            Self::Cancel(_) => {
+                with_pool(post("layout/cancel"), pool).send().await?;
+                output.print(
+                    json!({ "action": "cancel" }),
+                    "Cancelled the remaining moves.",
+                )
+            }
+            Self::Remove { targets, force, .. } => {
+                let removal = LayoutRemoval { pool, targets };
+                let request = post("layout/remove").query("force", &force.to_string());
+                request.json(&removal).send().await?;
+                if force {
+                    let warning = "Never start this hardware with its data again. Objects with too \
+                                   few shards on other drives are lost: see `admin damage list`.";
+                    Output::print_warning(&session.program, warning);
+                }
+                output.print(
+                    json!(removal),
+                    format!("Removed {}.", removal.targets.join(" ")),
+                )
+            }
+        }
+    }
+}
+
+fn with_pool(request: AdminRequest<'_>, pool: Option<u16>) -> AdminRequest<'_> {
+    match pool {
+        Some(pool) => request.query("pool", &pool.to_string()),
+        None => request,
+    }
+}
+
+async fn fetch_status(client: &S3Client, pool: Option<u16>) -> Result<Vec<LayoutStatus>, Error> {
+    let request = AdminRequest::new(client, Method::GET, "layout/status");
+    Ok(with_pool(request, pool).read_json().await?)
+}
+
+/// Prints the progress whenever it changes. Fails if the plan is cancelled, or replaced by one that
+/// keeps a drive that this one empties.
+async fn wait_until_settled(
+    client: &S3Client,
+    plan: &LayoutPlan,
+    output: Output,
+) -> Result<(), Error> {
+    let is_undrained = |drive: &LayoutDrive| {
+        let mut emptied = plan
+            .drives
+            .iter()
+            .filter(|planned| planned.positions_after == 0);
+        drive.positions > 0 && emptied.any(|planned| planned.endpoint == drive.endpoint)
+    };
+    let mut printed = None;
+    loop {
+        let status = fetch_status(client, Some(plan.pool)).await?.pop();
+        let status = status.ok_or_else(|| Error::InvalidResponse("layout/status".to_owned()))?;
+        if plan.moves > 0 && status.planned_moves == 0
+            || status.settled && status.drives.iter().any(is_undrained)
+        {
+            let message = "the plan was cancelled or replaced: see `admin layout status`";
+            return Err(Error::Usage(message.to_owned()));
+        }
+        let progress = format_progress(&status);
+        if printed.as_ref() != Some(&progress) {
+            output.print(json!(status), printed.insert(progress))?;
+        }
+        if status.settled {
+            return Ok(());
+        }
+        tokio::time::sleep(POLL_INTERVAL).await;
+    }
+}
+
+fn format_plan(plan: &LayoutPlan) -> String {
+    let LayoutPlan {
+        pool,
+        moves,
+        before,
+        after,
+        ..
+    } = plan;
+    let bytes = format_size(plan.bytes_to_move);
+    let percent = 100.0 * plan.bytes_to_move as f64 / plan.stored_bytes.max(1) as f64;
+    let tolerance = |name: &str, before: &DomainTolerance, after: &DomainTolerance| {
+        [
+            format!("{name} that may fail (reads/writes)"),
+            format!("{}/{}", before.reads, before.writes),
+            format!("{}/{}", after.reads, after.writes),
+        ]
+    };
+    let summary = vec![
+        [
+            "Usable capacity".to_owned(),
+            format_size(before.usable_bytes),
+            format_size(after.usable_bytes),
+        ],
+        tolerance("Nodes", &before.nodes, &after.nodes),
+        tolerance("Racks", &before.racks, &after.racks),
+        tolerance("Zones", &before.zones, &after.zones),
+    ];
+    let mut sections = vec![
+        format!("Pool {pool}: {moves} positions to move, {bytes} ({percent:.1}% of the data)"),
+        format_table(["", "BEFORE", "AFTER"], summary),
+    ];
+    if !plan.drives.is_empty() {
+        let rows = plan.drives.iter().map(|drive| {
+            [
+                drive.endpoint.clone(),
+                format!("{} -> {}", drive.positions_before, drive.positions_after),
+                match drive.unusable_bytes {
+                    0 => "-".to_owned(),
+                    bytes => format_size(bytes),
+                },
+            ]
+        });
+        sections.push(format_table(
+            ["DRIVE", "POSITIONS", "UNUSABLE SPACE"],
+            rows.collect(),
+        ));
+    }
+    sections.extend(plan.warnings.iter().map(|text| format!("Warning: {text}")));
+    sections.join("\n\n")
+}
+
+fn format_progress(status: &LayoutStatus) -> String {
+    let planned = status.planned_moves;
+    let progress = match status.pending_moves {
+        0 if status.settled => "settled".to_owned(),
+        0 => "waiting".to_owned(),
+        pending => format!(
+            "{} of {planned} positions moved ({} in total)",
+            planned.saturating_sub(pending),
+            format_size(status.planned_bytes)
+        ),
+    };
+    let eta = status.eta_seconds.map_or_else(String::new, |seconds| {
+        format!(", about {} min left", seconds.div_ceil(60).max(1))
+    });
+    let mut lines = vec![format!("Pool {}: {progress}{eta}", status.pool)];
+    lines.extend(
+        status
+            .waiting_for
+            .iter()
+            .map(|cause| format!("Waiting: {cause}")),
+    );
+    if let Some(cause) = &status.repair_blocker {
+        lines.push(format!("Re-protection is blocked: {cause}"));
+    }
+    lines.join("\n")
+}
+
+fn format_status(status: &LayoutStatus) -> String {
+    let label = |name: &str| if name.is_empty() { "-" } else { name }.to_owned();
+    let rows = status.drives.iter().map(|drive| {
+        let released = format!("{} moved slots to delete", drive.released_slots);
+        let mut state = vec![if drive.online { "online" } else { "offline" }];
+        state.extend(drive.lost.then_some("lost"));
+        state.extend(drive.safe_to_unplug.then_some("safe to unplug"));
+        state.extend((drive.released_slots > 0).then_some(released.as_str()));
+        [
+            drive.endpoint.clone(),
+            label(&drive.zone),
+            label(&drive.rack),
+            drive.role.clone(),
+            drive.positions.to_string(),
+            state.join(", "),
+        ]
+    });
+    let heading = ["DRIVE", "ZONE", "RACK", "ROLE", "POSITIONS", "STATE"];
+    let table = format_table(heading, rows.collect());
+    format!("{}\n{table}", format_progress(status))
+}

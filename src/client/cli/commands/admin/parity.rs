@@ -1,0 +1,111 @@
+//! `admin parity`: change the parity of stored objects.
+
+use admin_types::jobs::JobKind;
+use admin_types::parity::{ClassParity, ParityPlan, ParityStatus};
+use clap::Subcommand;
+use http::Method;
+use s3_client::AdminRequest;
+use serde_json::json;
+
+use super::jobs::warn_if_paused;
+use crate::error::Error;
+use crate::output::format_size;
+use crate::session::Session;
+
+/// Subcommands of `admin parity`.
+#[derive(Subcommand)]
+pub(crate) enum ParityCommand {
+    /// Show the parity of new and stored objects, and whether a change has finished.
+    Status {
+        /// Server alias.
+        alias: String,
+    },
+    /// Re-encode stored objects in the background with the parity of their storage class.
+    Apply {
+        /// Server alias.
+        alias: String,
+        /// Show the amount of data and the space needed, and change nothing.
+        #[arg(long)]
+        dry_run: bool,
+        /// Apply the settings even if they lower the parity of stored objects.
+        #[arg(long)]
+        force: bool,
+    },
+}
+
+impl ParityCommand {
+    pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
+        let (Self::Status { alias } | Self::Apply { alias, .. }) = &self;
+        let client = session.client(&session.parse_remote(alias)?.alias)?;
+        match self {
+            Self::Status { .. } => {
+                let request = AdminRequest::new(&client, Method::GET, "parity/status");
+                let pools: Vec<ParityStatus> = request.read_json().await?;
+                for pool in pools {
+                    session.output.print(json!(pool), format_status(&pool))?;
+                }
+            }
+            Self::Apply { dry_run, force, .. } => {
+                let request = AdminRequest::new(&client, Method::POST, "parity/apply")
+                    .query("dry-run", &dry_run.to_string())
+                    .query("force", &force.to_string());
+                let plans: Vec<ParityPlan> = request.read_json().await?;
+                for plan in plans {
+                    session
+                        .output
+                        .print(json!(plan), format_plan(&plan, dry_run))?;
+                }
+            }
+        }
+        warn_if_paused(session, &client, JobKind::Parity).await;
+        Ok(())
+    }
+}
+
+fn format_parity(ClassParity { standard, reduced }: ClassParity) -> String {
+    format!("STANDARD EC:{standard}, REDUCED_REDUNDANCY EC:{reduced}")
+}
+
+fn format_status(status: &ParityStatus) -> String {
+    let applied = status
+        .applied
+        .map_or_else(|| "never".to_owned(), format_parity);
+    let scan = match (status.pending, status.failed_versions) {
+        (false, _) => "none pending".to_owned(),
+        (true, 0) => "pending; see `admin jobs`".to_owned(),
+        (true, failed) => format!("pending; {failed} versions failed, see `admin logs`"),
+    };
+    let mut lines = vec![
+        format!("Pool {}", status.pool),
+        format!("  New objects:    {}", format_parity(status.configured)),
+        format!("  Last applied:   {applied}"),
+        format!("  Reclaimed to:   {}", format_parity(status.retained)),
+        format!("  Scan:           {scan}"),
+    ];
+    lines.extend(
+        status
+            .lowest_stored
+            .map(|parity| format!("  Lowest stored:  EC:{parity}")),
+    );
+    lines.join("\n")
+}
+
+fn format_plan(plan: &ParityPlan, dry_run: bool) -> String {
+    let outcome = if !dry_run {
+        "Started. Run `admin parity status` to see when it has finished."
+    } else if !plan.fits {
+        "This does not fit on the drives."
+    } else if plan.lowers_parity {
+        "This can lower the parity of stored objects, and needs --force."
+    } else {
+        "This fits on the drives."
+    };
+    format!(
+        "Pool {}: {}\n  Rewrites up to {} versions ({}), and needs about {} more space.\n  {outcome}",
+        plan.pool,
+        format_parity(plan.parity),
+        plan.versions,
+        format_size(plan.bytes),
+        format_size(plan.extra_bytes),
+    )
+}

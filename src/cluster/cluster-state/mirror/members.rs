@@ -1,0 +1,288 @@
+//! Changes which of a node's drives count for its mirror (decision 0104).
+//!
+//! The members are a record of the mirror. A change first copies all records to a majority of the
+//! new members, and then writes that record to a majority of the old ones and of the new ones. A
+//! start that can read either group therefore finds the change.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use drive::{Drive, Identity, Status};
+use futures_util::future::BoxFuture;
+
+use super::{Mirror, PREFIX, RecordChange, record_key, scan_all, scan_within};
+use crate::error::Error;
+use crate::record_cipher::StateCipher;
+use crate::secret::ClusterSecret;
+
+pub(super) const MEMBERS_RECORD: &str = "drives";
+
+type Drives = Vec<Arc<dyn Drive>>;
+
+/// The drives that store a node's copy of the cluster state: their sets and indices, by pool. All
+/// drives of an unlisted pool are members.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct MirrorMembers(BTreeMap<u16, BTreeSet<(u16, u8)>>);
+
+impl MirrorMembers {
+    /// Reads the newest record on a node's drives.
+    pub fn read<'a>(drives: &'a [Arc<dyn Drive>], secret: &ClusterSecret) -> BoxFuture<'a, Self> {
+        let cipher = StateCipher::new(secret);
+        Box::pin(async move {
+            StoredMembers::load(&mut drives.to_vec(), &cipher)
+                .await
+                .members
+        })
+    }
+
+    /// Whether the drive at this position is a member.
+    pub fn contains(&self, drive: &Identity) -> bool {
+        self.0
+            .get(&drive.pool)
+            .is_none_or(|members| members.contains(&(drive.set, drive.drive_index)))
+    }
+
+    /// Whether no drive of a pool is a member any more.
+    pub fn has_left(&self, pool: u16) -> bool {
+        self.0.get(&pool).is_some_and(BTreeSet::is_empty)
+    }
+
+    fn new(drives: &[Arc<dyn Drive>], pools: &BTreeSet<u16>) -> Self {
+        let mut members = Self(pools.iter().map(|pool| (*pool, BTreeSet::new())).collect());
+        for drive in drives.iter().map(|drive| drive.identity()) {
+            members
+                .0
+                .entry(drive.pool)
+                .or_default()
+                .insert((drive.set, drive.drive_index));
+        }
+        members
+    }
+
+    /// Makes the drives of new pools members, even if an earlier pool had the same number.
+    pub(super) fn include_pools_of(&mut self, added: &[Arc<dyn Drive>]) {
+        for drive in added {
+            self.0.remove(&drive.identity().pool);
+        }
+    }
+
+    pub(super) fn to_record(&self) -> Option<RecordChange> {
+        (!self.0.is_empty()).then(|| RecordChange {
+            name: MEMBERS_RECORD.to_owned(),
+            content: serde_json::to_vec(&self.0).ok(),
+        })
+    }
+}
+
+/// The members at startup.
+pub(super) struct StoredMembers {
+    pub(super) members: MirrorMembers,
+    /// The sequence number of their record, which may be only on a former member.
+    pub(super) sequence: u64,
+    /// The members that were removed from the deployment before the mirror could leave them. They
+    /// count as offline.
+    pub(super) missing: usize,
+}
+
+impl StoredMembers {
+    /// Reads the newest record, and reduces `drives` to the members.
+    pub(super) async fn load(drives: &mut Drives, cipher: &StateCipher) -> Self {
+        let key = record_key(MEMBERS_RECORD);
+        let scans = scan_all(drives, &key).await;
+        let records = scans.iter().flatten().flatten();
+        let newest = records
+            .filter_map(|(_, record)| cipher.decrypt(&key, record))
+            .max();
+        let (sequence, content) = newest.unwrap_or_default();
+        let members = MirrorMembers(serde_json::from_slice(&content).unwrap_or_default());
+        if !drives
+            .iter()
+            .any(|drive| members.contains(&drive.identity()))
+        {
+            // The other drives take over, and can never prove that their copy is current.
+            return Self {
+                members: MirrorMembers::new(drives, &BTreeSet::new()),
+                sequence,
+                missing: drives.len() + 1,
+            };
+        }
+        let present = MirrorMembers::new(drives, &BTreeSet::new()).0;
+        let missing = present
+            .iter()
+            .filter_map(|(pool, present)| Some(members.0.get(pool)?.difference(present).count()))
+            .sum();
+        drives.retain(|drive| members.contains(&drive.identity()));
+        Self {
+            members,
+            sequence,
+            missing,
+        }
+    }
+}
+
+impl Mirror {
+    /// Makes `drives` the members. The caller must prevent concurrent snapshot writes.
+    pub(crate) async fn set_members(
+        &mut self,
+        drives: Drives,
+        pools: &BTreeSet<u16>,
+    ) -> Result<(), Error> {
+        let members = MirrorMembers::new(&drives, pools);
+        if members == self.members && self.is_sequence_reserved {
+            return Ok(());
+        }
+        let record = Vec::from_iter(members.to_record());
+        let current =
+            MirrorMembers::new(&[&self.drives[..], &self.exclusions.drives].concat(), pools);
+        if members == current {
+            self.write(&record).await?;
+            self.members = members;
+            return Ok(());
+        }
+        // A start must find the old members if the new record reaches only a minority.
+        self.write(current.to_record().as_slice()).await?;
+        self.members = current;
+        let (counted, exclusions) = self.exclusions.regroup(drives);
+        let scans = scan_within(&counted, PREFIX, Duration::ZERO).await;
+        let mut intact = 0;
+        for (drive, scan) in counted.iter().zip(scans) {
+            let Ok(scan) = scan else { continue };
+            let is_current = if self.members.contains(&drive.identity()) {
+                self.recover_drive(drive.as_ref(), &scan).await
+            } else {
+                self.replace_copy(drive.as_ref(), &scan).await.is_ok()
+            };
+            intact +=
+                usize::from(is_current && matches!(drive.status(), Status::Online | Status::Full));
+        }
+        if 2 * intact <= counted.len() {
+            return Err(Error::TooFewDrives);
+        }
+        // If a write fails from here on, the next one first records the members in effect again.
+        self.is_sequence_reserved = false;
+        self.write_once(&Vec::from_iter(&record), &|_| true).await?;
+        (self.drives, self.exclusions, self.members) = (counted, exclusions, members);
+        self.exclusions.is_position_due = true;
+        self.write(&record).await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use drive::{Fault, MemoryDrive};
+
+    use super::*;
+
+    struct Node(Vec<MemoryDrive>, StateCipher);
+
+    impl Node {
+        /// Returns seven drives, and a mirror on the first three.
+        async fn new() -> (Self, Mirror) {
+            let drives = (0..7).map(|index| MemoryDrive::at(0, index)).collect();
+            let node = Self(
+                drives,
+                StateCipher::new(&ClusterSecret::generate().unwrap()),
+            );
+            let (mut mirror, _) = Mirror::open(node.select(0b111), node.1.clone())
+                .await
+                .unwrap();
+            write(&mut mirror, "old").await;
+            (node, mirror)
+        }
+
+        fn select(&self, mask: u8) -> Drives {
+            let drives = (0..).zip(&self.0).filter(|(at, _)| mask >> at & 1 == 1);
+            drives
+                .map(|(_, drive)| Arc::new(drive.clone()) as _)
+                .collect()
+        }
+
+        fn attach(&self, mask: u8) {
+            for (at, drive) in self.0.iter().enumerate() {
+                if mask >> at & 1 == 1 {
+                    drive.clear_fault(Fault::Offline);
+                } else {
+                    drive.inject_fault(Fault::Offline);
+                }
+            }
+        }
+
+        async fn read(&self, configured: u8) -> Option<Vec<u8>> {
+            let (_, mut records) = Mirror::open(self.select(configured), self.1.clone())
+                .await
+                .ok()?;
+            Some(records.remove("vote").unwrap_or_default())
+        }
+    }
+
+    async fn write(mirror: &mut Mirror, content: &str) {
+        let change = RecordChange {
+            name: "vote".to_owned(),
+            content: Some(content.into()),
+        };
+        mirror.write(&[change]).await.unwrap();
+    }
+
+    #[tokio::test]
+    async fn start_after_a_change_needs_exactly_a_majority_of_the_new_members() {
+        for members in [0b1_u8, 0b1_1111, 0b111_0000] {
+            for online in 0..0x80 {
+                let (node, mut mirror) = Node::new().await;
+                mirror
+                    .set_members(node.select(members), &[0].into())
+                    .await
+                    .unwrap();
+                write(&mut mirror, "new").await;
+                node.attach(online);
+                let has_majority = 2 * (online & members).count_ones() > members.count_ones();
+                // Four drives that have never held a record look like a new node.
+                let read = node
+                    .read(0x7f)
+                    .await
+                    .filter(|_| online & (members | 0b111) != 0);
+                assert_eq!(
+                    read,
+                    has_majority.then(|| b"new".to_vec()),
+                    "{members:b} {online:b}"
+                );
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn change_needs_a_majority_of_the_old_and_of_the_new_members() {
+        for online in [0b111_0001, 0b001_0111] {
+            let (node, mut mirror) = Node::new().await;
+            mirror
+                .set_members(node.select(0b111), &[0].into())
+                .await
+                .unwrap();
+            node.attach(online);
+            assert!(
+                mirror
+                    .set_members(node.select(0b111_0000), &[0].into())
+                    .await
+                    .is_err()
+            );
+            node.attach(0b110);
+            write(&mut mirror, "new").await;
+            node.attach(0x7f);
+            assert_eq!(node.read(0x7f).await.unwrap(), b"new");
+        }
+    }
+
+    #[tokio::test]
+    async fn removed_members_count_as_offline() {
+        let (node, mut mirror) = Node::new().await;
+        mirror
+            .set_members(node.select(0b111), &[0].into())
+            .await
+            .unwrap();
+        node.attach(0b011);
+        write(&mut mirror, "new").await;
+        node.attach(0x7f);
+        assert_eq!(node.read(0b100).await, None);
+        assert_eq!(node.read(0b110).await.unwrap(), b"new");
+    }
+}

@@ -1,0 +1,198 @@
+//! Nodes that join and leave while the cluster runs (decision 0104).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use layout::{DriveRole, Labels, Layout, LayoutError};
+use serde::{Deserialize, Serialize};
+
+use crate::handle::{ClusterState, NodeConfig};
+use crate::probe::probe_loop;
+use crate::state::State;
+
+/// A new value for [`State::registry`], which is rejected if that has changed meanwhile.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct RegistryUpdate {
+    /// The hash of the previous value.
+    replaces: String,
+    text: String,
+}
+
+impl RegistryUpdate {
+    /// Returns an update that replaces the registry of `state`.
+    pub fn new(state: &State, text: String) -> Self {
+        Self {
+            replaces: hash_registry(state),
+            text,
+        }
+    }
+
+    /// Returns the new value, if the update applies to `state`.
+    pub(crate) fn check(&self, state: &State) -> Result<String, LayoutError> {
+        let is_current = self.replaces == hash_registry(state);
+        is_current
+            .then(|| self.text.clone())
+            .ok_or(LayoutError::Conflict)
+    }
+}
+
+fn hash_registry(state: &State) -> String {
+    blake3::hash(state.registry.as_bytes()).to_string()
+}
+
+/// A drive in the layout of its pool.
+struct NodeDrive<'a> {
+    pool: u16,
+    layout: &'a Layout,
+    number: u16,
+    role: DriveRole,
+    labels: &'a Labels,
+}
+
+impl State {
+    /// Whether this state was restored, and may predate drives that were added to a pool.
+    pub fn may_lack_drives(&self, pool: u16) -> bool {
+        self.layouts
+            .get(&pool)
+            .is_some_and(|layout| !layout.is_confirmed(self.generation))
+    }
+
+    /// Whether a node has a drive that stores objects, or may do so later.
+    pub fn may_hold_leases(&self, node: u64) -> bool {
+        self.drives_of(node).any(|drive| {
+            drive.role != DriveRole::Witness
+                && !self.pools.is_decommissioned(drive.pool)
+                && !drive.layout.is_drained(drive.number)
+        })
+    }
+
+    /// Whether all drives of a node are drained, or were registered but have never been online.
+    pub fn is_node_unused(&self, node: u64) -> bool {
+        self.has_only(node, |drive| {
+            drive.layout.is_drained(drive.number) || self.is_unadmitted(drive)
+        })
+    }
+
+    /// Whether the operator is about to remove a node, or has not started it yet.
+    pub(crate) fn is_node_transient(&self, node: u64) -> bool {
+        self.has_only(node, |drive| {
+            matches!(drive.role, DriveRole::Draining | DriveRole::Removed)
+                || self.pools.drained.contains(&drive.pool)
+                || self.is_unadmitted(drive)
+        })
+    }
+
+    /// Returns the failure domains of a node, if it has a drive.
+    pub fn node_labels(&self, node: u64) -> Option<&Labels> {
+        let present = self
+            .drives_of(node)
+            .filter(|drive| drive.role != DriveRole::Removed);
+        // Labels are set by pool, and an empty one sorts first.
+        present.map(|drive| drive.labels).max()
+    }
+
+    fn is_unadmitted(&self, drive: &NodeDrive<'_>) -> bool {
+        let (set, index) = drive.layout.address_of(drive.number);
+        matches!(drive.role, DriveRole::Spare | DriveRole::Witness)
+            && !self.assignments.contains_key(&(drive.pool, set, index))
+    }
+
+    fn has_only(&self, node: u64, test: impl Fn(&NodeDrive<'_>) -> bool) -> bool {
+        let mut drives = self.drives_of(node).peekable();
+        drives.peek().is_some() && drives.all(|drive| test(&drive))
+    }
+
+    fn drives_of(&self, node: u64) -> impl Iterator<Item = NodeDrive<'_>> {
+        self.layouts.iter().flat_map(move |(pool, layout)| {
+            let entries = (0..)
+                .zip(&layout.drives)
+                .filter(move |(_, entry)| entry.node == node);
+            entries.map(|(number, entry)| NodeDrive {
+                pool: *pool,
+                layout,
+                number,
+                role: entry.role,
+                labels: &entry.labels,
+            })
+        })
+    }
+}
+
+impl ClusterState {
+    /// Replaces the nodes of the configuration. Both lists must have at least two nodes.
+    pub fn set_nodes(self: &Arc<Self>, nodes: BTreeMap<u64, NodeConfig>, removed: BTreeSet<u64>) {
+        let nodes = Arc::new(nodes);
+        let previous = std::mem::replace(&mut *self.nodes.lock(), Arc::clone(&nodes));
+        *self.removed_nodes.lock() = removed;
+        for peer in nodes.keys().filter(|node| !previous.contains_key(node)) {
+            self.tasks
+                .lock()
+                .spawn(probe_loop(Arc::downgrade(self), *peer));
+        }
+    }
+
+    pub(crate) fn nodes(&self) -> Arc<BTreeMap<u64, NodeConfig>> {
+        Arc::clone(&self.nodes.lock())
+    }
+
+    pub(crate) fn is_removed(&self, node: u64) -> bool {
+        self.removed_nodes.lock().contains(&node)
+    }
+
+    /// Whether a node is [unused](State::is_node_unused) and offline. Nothing waits for it.
+    pub fn is_absent(&self, node: u64) -> bool {
+        node != self.node
+            && self.view().is_node_unused(node)
+            && !(self.live_nodes)().contains(&node)
+    }
+
+    /// Whether a node votes in the committed membership, or in one that is about to replace it.
+    pub fn may_vote(&self, node: u64) -> bool {
+        let committed = self.machine.membership();
+        self.voters().contains(&node) || committed.voter_ids().any(|voter| voter.node() == node)
+    }
+
+    /// Updates the number of clocks of which cluster time needs a majority.
+    pub(crate) fn count_clocks(&self) {
+        let nodes = self.nodes();
+        self.time
+            .set_node_count(nodes.keys().filter(|node| !self.is_absent(**node)).count());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use layout::{DriveEntry, LayoutChange};
+
+    use super::*;
+    use crate::{Command, PoolChange};
+
+    #[test]
+    fn registry_and_layout_change_together_or_not_at_all() {
+        let mut state = State::default();
+        state.layouts.insert(0, Layout::new(2, [1, 2]).into());
+        let add = |state: &State, first| {
+            let drives = vec![DriveEntry {
+                node: 3,
+                role: DriveRole::Witness,
+                ..DriveEntry::default()
+            }];
+            Command::Pools(PoolChange::ChangeDrives {
+                registry: RegistryUpdate::new(state, format!("{first}")),
+                pool: 0,
+                change: LayoutChange::AddDrives { first, drives },
+            })
+        };
+        let outdated = add(&state, 3);
+        state.apply(1, &add(&state, 2)).unwrap();
+        let before = state.clone();
+        for command in [outdated, add(&state, 7)] {
+            assert_eq!(state.apply(2, &command), Err(LayoutError::Conflict.into()));
+            assert!(state == before);
+        }
+        assert!(state.is_node_unused(3) && state.is_node_transient(3) && !state.may_hold_leases(3));
+        assert!(
+            !state.is_node_unused(1) && !state.is_node_transient(1) && state.may_hold_leases(1)
+        );
+    }
+}

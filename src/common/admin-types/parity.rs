@@ -1,0 +1,66 @@
+//! Changing the parity of stored objects. A Sarsen extension.
+
+use serde::{Deserialize, Serialize};
+
+/// A number of parity shards for each storage class. Stored in the cluster state.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct ClassParity {
+    /// `STANDARD`.
+    pub standard: u8,
+    /// `REDUCED_REDUNDANCY`.
+    pub reduced: u8,
+}
+
+impl ClassParity {
+    /// Returns the higher parity of each class.
+    #[must_use]
+    pub fn max(self, other: Self) -> Self {
+        Self {
+            standard: self.standard.max(other.standard),
+            reduced: self.reduced.max(other.reduced),
+        }
+    }
+}
+
+/// A pool in the response of `GET parity/status`.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+#[serde(default, rename_all = "camelCase")]
+pub struct ParityStatus {
+    /// The pool number.
+    pub pool: u16,
+    /// The parity of new objects on the responding node.
+    pub configured: ClassParity,
+    /// The parity that `parity/apply` last requested.
+    pub applied: Option<ClassParity>,
+    /// The highest setting since then. Only parity above it is reclaimed.
+    pub retained: ClassParity,
+    /// The lowest parity of any version, if that is below the configured `STANDARD` parity.
+    pub lowest_stored: Option<usize>,
+    /// Whether a scan has yet to finish without failures.
+    pub pending: bool,
+    /// The versions that unfinished scans could not re-encode. They are retried.
+    pub failed_versions: u64,
+}
+
+/// A pool in the response of `POST parity/apply`. The sizes are estimates.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+#[serde(default, rename_all = "camelCase")]
+pub struct ParityPlan {
+    /// The pool number.
+    pub pool: u16,
+    /// The parity that all versions get.
+    pub parity: ClassParity,
+    /// Whether versions may have been written with a higher setting.
+    pub lowers_parity: bool,
+    /// The versions to examine. Those that have the parity are not rewritten.
+    pub versions: u64,
+    /// Their size in bytes.
+    pub bytes: u64,
+    /// The additional drive space in bytes, if all of them are `STANDARD`.
+    pub extra_bytes: u64,
+    /// Whether every drive has space for its share of that.
+    pub fits: bool,
+}

@@ -1,0 +1,205 @@
+import { useState } from "preact/hooks";
+import { admin } from "../../api/client";
+import type { LayoutPlan, LayoutSummary } from "../../api/schema";
+import { ALIAS, command, formatBytes, formatSentence, plural, visible } from "../../format";
+import { Checkbox, FormDialog, Notice, Table, TextField, openDialog } from "../../ui";
+import { PasswordDialog } from "../common/secrets";
+
+const TARGETS_HINT = "Nodes as host:port, or drives as URLs or paths, separated by spaces.";
+
+const SUMMARY_ROWS = [
+  { name: "Usable capacity", format: (summary: LayoutSummary) => formatBytes(summary.usableBytes) },
+  ...(["nodes", "racks", "zones"] as const).map((level) => ({
+    name: `Failed ${level} tolerated (reads/writes)`,
+    format: (summary: LayoutSummary) => `${summary[level].reads}/${summary[level].writes}`,
+  })),
+];
+
+const splitWords = (text: string) => text.split(/\s+/).filter(Boolean);
+const toFlags = (flag: string, text: string) => splitWords(text).flatMap((word) => [flag, word]);
+
+export function layoutCommand(action: string, pool: number, ...words: (string | false)[]) {
+  return command("admin", "layout", action, ALIAS, "--pool", String(pool), ...words);
+}
+
+export function AddDialog({ pool }: { pool: number }) {
+  const [drives, setDrives] = useState("");
+  const [rack, setRack] = useState("");
+  const [zone, setZone] = useState("");
+  const [witness, setWitness] = useState(false);
+  const endpoints = splitWords(drives);
+  const flags = [...toFlags("--rack", rack), ...toFlags("--zone", zone), witness && "--witness"];
+  return (
+    <PasswordDialog
+      title="Add drives"
+      submitLabel="Add"
+      success="Drives registered"
+      command={layoutCommand("add", pool, ...flags, ...endpoints)}
+      onSubmit={(headers) =>
+        admin("POST", "layout/add", { headers, json: { pool, endpoints, rack, zone, witness } })
+      }
+    >
+      <TextField
+        label="Drives"
+        value={drives}
+        onChange={setDrives}
+        required
+        placeholder="https://node5:9000/data{1...4}"
+        hint="URLs, or paths on a single node. They stay empty until you apply a plan."
+      />
+      <TextField label="Rack" value={rack} onChange={setRack} />
+      <TextField label="Zone" value={zone} onChange={setZone} />
+      <Checkbox
+        label="Witness"
+        checked={witness}
+        onChange={setWitness}
+        hint="Stores only the cluster state, so that the node can be a Raft voter."
+      />
+    </PasswordDialog>
+  );
+}
+
+export function RemoveDialog({
+  pool,
+  target,
+  force,
+}: {
+  pool: number;
+  target: string;
+  force: boolean;
+}) {
+  const props = {
+    title: `Remove ${visible(target)}?`,
+    submitLabel: "Remove",
+    success: "Drive removed",
+    danger: true,
+    command: layoutCommand("remove", pool, force && "--force", target),
+    onSubmit: (headers?: Record<string, string>) =>
+      admin("POST", "layout/remove", {
+        headers,
+        query: { force },
+        json: { pool, targets: [target] },
+      }),
+  };
+  return force ? (
+    <PasswordDialog {...props} typeToConfirm="destroyed">
+      <Notice tone="danger">
+        Objects with too few shards on other drives are lost permanently. Never attach this drive
+        with its data again.
+      </Notice>
+    </PasswordDialog>
+  ) : (
+    <FormDialog {...props}>
+      <p>The drive leaves the deployment permanently.</p>
+    </FormDialog>
+  );
+}
+
+export function PlanDialog({
+  pool,
+  ...initial
+}: {
+  pool: number;
+  drain?: string;
+  undrain?: string;
+}) {
+  const [drain, setDrain] = useState(initial.drain ?? "");
+  const [undrain, setUndrain] = useState(initial.undrain ?? "");
+  const [labels, setLabels] = useState("");
+  const flags = [
+    ...toFlags("--drain", drain),
+    ...toFlags("--undrain", undrain),
+    ...toFlags("--label", labels),
+  ];
+  const showPlan = async () => {
+    const json = {
+      pool,
+      drain: splitWords(drain),
+      undrain: splitWords(undrain),
+      labels: Object.fromEntries(splitWords(labels).map((word) => word.split("="))),
+    };
+    const plan = await admin("POST", "layout/plan", { json });
+    const force = plan.lowersTolerance;
+    openDialog(
+      <FormDialog
+        wide
+        title="Apply this plan?"
+        submitLabel="Apply"
+        success="Plan applied"
+        danger={force}
+        typeToConfirm={force ? "lower tolerance" : undefined}
+        command={layoutCommand("apply", pool, ...flags, force && "--force")}
+        onSubmit={() => admin("POST", "layout/apply", { query: { force }, json })}
+      >
+        <Plan plan={plan} />
+      </FormDialog>,
+    );
+  };
+  return (
+    <FormDialog
+      title="Plan a change"
+      submitLabel="Show plan"
+      command={layoutCommand("plan", pool, ...flags)}
+      onSubmit={showPlan}
+    >
+      <p>Every plan fills all online drives, including spare ones, in proportion to their size.</p>
+      <TextField label="Drain" value={drain} onChange={setDrain} hint={TARGETS_HINT} />
+      <TextField label="Undrain" value={undrain} onChange={setUndrain} hint={TARGETS_HINT} />
+      <TextField
+        label="Labels"
+        value={labels}
+        onChange={setLabels}
+        pattern="\s*([^\s=]+=[^\s=]*(\s+|$))*"
+        hint="NODE=RACK or NODE=ZONE/RACK, separated by spaces."
+      />
+    </FormDialog>
+  );
+}
+
+function Plan({ plan }: { plan: LayoutPlan }) {
+  const percent = (100 * plan.bytesToMove) / Math.max(1, plan.storedBytes);
+  return (
+    <>
+      <p>
+        Moves {formatBytes(plan.bytesToMove)} in {plural(plan.moves, "position")}, which is{" "}
+        {percent.toFixed(1)}% of the data.
+      </p>
+      {plan.warnings.map((warning) => (
+        <Notice key={warning} tone="warning">
+          {formatSentence(warning)}
+        </Notice>
+      ))}
+      <Table
+        label="Capacity and fault tolerance"
+        rows={SUMMARY_ROWS}
+        rowKey={(row) => row.name}
+        columns={[
+          { header: `Pool ${plan.pool}`, cell: (row) => row.name },
+          { header: "Before", cell: (row) => row.format(plan.before), align: "right" },
+          { header: "After", cell: (row) => row.format(plan.after), align: "right" },
+        ]}
+      />
+      {plan.drives.length > 0 && (
+        <Table
+          label="Affected drives"
+          rows={plan.drives}
+          rowKey={(drive) => drive.endpoint}
+          columns={[
+            { header: "Drive", cell: (drive) => visible(drive.endpoint) },
+            {
+              header: "Positions",
+              cell: (drive) => `${drive.positionsBefore} → ${drive.positionsAfter}`,
+              align: "right",
+            },
+            {
+              header: "Unusable space",
+              cell: (drive) =>
+                drive.unusableBytes > 0 ? formatBytes(drive.unusableBytes) : "None",
+              align: "right",
+            },
+          ]}
+        />
+      )}
+    </>
+  );
+}

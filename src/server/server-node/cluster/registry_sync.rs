@@ -1,0 +1,173 @@
+//! Applies changes of the registry to the running node, and commits its configuration to it.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster_state::{ClusterState, Command, PoolChange, RegistryUpdate};
+use drive::Drive;
+use futures_util::future::join_all;
+use membership::Membership;
+use rpc::{JOIN_ALPN, JoinKey, Peers, RpcServer};
+use server_config::Config;
+use server_host::shutdown::ServiceControl;
+use tokio::time::{sleep, timeout};
+use types::NodeId;
+
+use crate::cluster::PeerAcceptor;
+use crate::cluster::local_drives::persist_registry;
+use crate::cluster::messages::BootstrapRequest;
+use crate::cluster::registry::Registry;
+use crate::drives::discovery::{DiscoveryError, Topology};
+
+const FETCH_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a node is without a Raft quorum before it checks whether it was removed.
+const FETCH_INTERVAL: Duration = Duration::from_secs(10);
+/// How long a removed node stays connected, so that it can respond to the operator's request.
+const REMOVAL_DELAY: Duration = Duration::from_secs(3);
+
+/// Returns the newest registry of the nodes at `addresses`, if it supersedes `known`.
+pub(crate) async fn fetch_registry(
+    addresses: Vec<String>,
+    keys: &[JoinKey],
+    known: &Registry,
+) -> Option<Registry> {
+    let request = &BootstrapRequest::GetRegistry.encode();
+    let calls = addresses.into_iter().map(|address| async move {
+        let response = rpc::join::call(JOIN_ALPN, &address, keys, request, FETCH_TIMEOUT).await;
+        Registry::parse(str::from_utf8(&response.ok()?).ok()?)
+    });
+    let supersedes = |other: &Registry| {
+        other.version() > known.version()
+            && (known.revision == 0 || other.deployment == known.deployment)
+    };
+    join_all(calls)
+        .await
+        .into_iter()
+        .flatten()
+        .filter(supersedes)
+        .max_by_key(Registry::version)
+}
+
+/// Commits this node's registry if a restore has left an older one in the cluster state. With a
+/// `config`, also records its active pools, and drops the decommissioned ones that it omits.
+pub(crate) async fn commit_registry(
+    cluster_state: &ClusterState,
+    topology: &Topology,
+    config: Option<&Config>,
+) {
+    let local = topology.registry();
+    let state = cluster_state.view();
+    let known = Registry::parse(&state.registry).unwrap_or_default();
+    let newest = if local.version() > known.version() {
+        local
+    } else {
+        &known
+    };
+    let mut next = newest.clone();
+    let mut pools = BTreeSet::from_iter(state.layouts.keys().copied());
+    if let Some(config) = config {
+        next = newest.with_config(config, |pool| state.has_pool(pool));
+        next.deployment.clone_from(&state.deployment);
+        next.revision += u64::from(next != *newest);
+        if !topology.is_single_node() {
+            pools = topology.pools();
+        }
+    }
+    if next == known || cluster_state.is_read_only() {
+        return;
+    }
+    let registry = RegistryUpdate::new(&state, next.to_json());
+    match cluster_state
+        .propose(Command::Pools(PoolChange::SetRegistry { registry, pools }))
+        .await
+    {
+        Ok(_) => tracing::info!("committed the cluster registry"),
+        Err(error) => tracing::warn!(%error, "failed to commit the cluster registry; will retry"),
+    }
+}
+
+/// Connects a cluster node to the nodes that are added, and disconnects it from removed ones.
+pub(crate) struct PeerSync {
+    pub(crate) topology: Arc<Topology>,
+    pub(crate) cluster_state: Arc<ClusterState>,
+    pub(crate) members: Arc<Membership>,
+    pub(crate) peers: Arc<Peers>,
+    pub(crate) host: Arc<RpcServer>,
+    pub(crate) acceptor: Arc<PeerAcceptor>,
+    pub(crate) control: Arc<ServiceControl>,
+}
+
+impl PeerSync {
+    /// Runs until the cluster state closes, or this node is removed.
+    pub(crate) async fn run(self) {
+        let mut changes = self.cluster_state.watch_applied();
+        let mut seen = String::new();
+        changes.mark_changed();
+        loop {
+            let registry = match timeout(FETCH_INTERVAL, changes.changed()).await {
+                Ok(Err(_)) => return,
+                Ok(Ok(())) if self.cluster_state.view().registry != seen => {
+                    seen.clone_from(&self.cluster_state.view().registry);
+                    Registry::parse(&seen)
+                }
+                Err(_) if self.cluster_state.is_stalled() => self.fetch().await,
+                _ => None,
+            };
+            let Some(registry) = registry else { continue };
+            if registry.removed_nodes.contains(&self.cluster_state.node()) {
+                persist_registry(&self.topology, &registry).await;
+                sleep(REMOVAL_DELAY).await;
+                return self
+                    .control
+                    .abort(DiscoveryError::NotRegistered.to_string());
+            }
+            self.apply(registry);
+        }
+    }
+
+    /// Asks the peers that may be rejecting this node's connections.
+    async fn fetch(&self) -> Option<Registry> {
+        let mut peers = self.topology.addresses();
+        peers.retain(|node, _| *node != self.topology.node_id && !self.peers.is_reachable(*node));
+        let known = Some(self.topology.registry()).filter(|known| known.revision > 0)?;
+        fetch_registry(
+            peers.into_values().collect(),
+            &self.acceptor.root_keys().await,
+            known,
+        )
+        .await
+    }
+
+    fn apply(&self, registry: Registry) {
+        let topology = &self.topology;
+        let added = topology.apply_registry(registry);
+        self.peers.set_nodes(&topology.addresses());
+        for handle in added
+            .iter()
+            .filter(|handle| handle.node() != topology.node_id)
+        {
+            handle.connect(self.peers.drive(handle.node(), handle.identity()));
+        }
+        self.members.set_nodes(topology.nodes());
+        let former = topology.registry().former_nodes(&topology.nodes());
+        self.cluster_state.set_nodes(topology.raft_nodes(), former);
+        let (topology, host) = (Arc::clone(topology), Arc::clone(&self.host));
+        tokio::spawn(async move {
+            sleep(REMOVAL_DELAY).await;
+            reject_removed_nodes(&topology, &host);
+        });
+    }
+}
+
+pub(crate) fn reject_removed_nodes(topology: &Topology, host: &RpcServer) {
+    host.reject_nodes(
+        topology
+            .registry()
+            .removed_nodes
+            .iter()
+            .copied()
+            .map(NodeId::new)
+            .collect(),
+    );
+}

@@ -1,0 +1,160 @@
+//! Measures a pool for the layout planner.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use layout::{DriveFacts, Facts, Layout};
+use membership::NodeDriveStatus;
+
+use crate::bucket_usage::{UnknownSlotUsage, bytes_per_position};
+use crate::drives::sharing::space_shares;
+use crate::local_node::LocalNode;
+use crate::node_admin_client::NodeAdminClient;
+
+/// The part of a drive that plans leave free. A drive is not full while it has this much.
+const RESERVE_PERCENT: u64 = 2;
+
+/// Returns which drives are online, without any sizes, or `None` if this node lacks the pool.
+/// Sends no request.
+///
+/// This relies on gossip, so that a broken link to this node does not make a drive offline. A read-only
+/// drive counts as offline: it cannot store the fences of a move, so its data must be rebuilt.
+pub fn observe(node: &LocalNode, pool: u16, layout: &Layout) -> Option<Facts> {
+    let peers = node
+        .admin_client
+        .iter()
+        .flat_map(NodeAdminClient::live_peers);
+    let live = peers.map(|peer| peer.node).chain([node.topology.node_id]);
+    let live = BTreeSet::from_iter(live.map(|id| id.as_u64()));
+    let reports = node.drive_reports().into_iter();
+    let online: BTreeSet<u16> = reports
+        .filter(|report| report.pool == pool && !matches!(&*report.state, "offline" | "read-only"))
+        .map(|report| layout.number_of(report.set, report.index))
+        .collect();
+    let drives = (0..).zip(&layout.drives).map(|(drive, entry)| DriveFacts {
+        capacity: 0,
+        offline_for: (!online.contains(&drive)).then_some(Duration::ZERO),
+        is_node_offline: !live.contains(&entry.node),
+    });
+    Some(Facts {
+        geometry: node.store.classes(pool)?.standard,
+        drives: drives.collect(),
+        shard_bytes: Vec::new(),
+        now_ms: node.cluster_state.now().as_millis(),
+    })
+}
+
+/// Adds the sizes of the slots and drives to the result of [`observe`].
+///
+/// # Errors
+///
+/// Fails if too few drives report the size of some slot.
+pub fn measure<'a>(
+    node: &'a LocalNode,
+    pool: u16,
+    layout: &'a Layout,
+    mut facts: Facts,
+) -> BoxFuture<'a, Result<Facts, UnknownSlotUsage>> {
+    Box::pin(async move {
+        facts.shard_bytes =
+            bytes_per_position(node.admin_client.as_ref(), &node.topology, layout, pool).await?;
+        let capacities = drive_capacities(pool, layout, &facts.shard_bytes, &node.drive_reports());
+        for (number, drive) in (0..).zip(&mut facts.drives) {
+            drive.capacity = capacities.get(&number).copied().unwrap_or(0);
+        }
+        Ok(facts)
+    })
+}
+
+/// Returns the bytes that shards may use on each drive that reports its size.
+///
+/// Drives on one file system get equal parts of it. Data other than the pool's shards is subtracted
+/// in whole percent, so that small changes of the free space do not change a plan.
+fn drive_capacities(
+    pool: u16,
+    layout: &Layout,
+    shard_bytes: &[u64],
+    reports: &[NodeDriveStatus],
+) -> BTreeMap<u16, u64> {
+    let mut stored = BTreeMap::<u16, u64>::new();
+    for (row, bytes) in layout.rows.iter().zip(shard_bytes) {
+        for drive in row.drives.iter().chain(row.released.keys()) {
+            *stored.entry(*drive).or_default() += bytes;
+        }
+    }
+    let shares = space_shares(reports);
+    let mut file_systems = BTreeMap::<_, Vec<_>>::new();
+    for report in reports.iter().filter(|report| report.pool == pool) {
+        let drive = layout.number_of(report.set, report.index);
+        if let Some(share) = shares.get(&(pool, report.set, report.index)) {
+            let device = report
+                .backing
+                .as_ref()
+                .map(|backing| (&backing.host, backing.device));
+            file_systems
+                .entry(device.ok_or(drive))
+                .or_default()
+                .push((drive, share));
+        }
+    }
+    let mut capacities = BTreeMap::new();
+    for members in file_systems.values() {
+        let (mut total, mut available) = (0u64, 0);
+        for (drive, share) in members {
+            total += share.total;
+            available += share.free + stored.get(drive).unwrap_or(&0);
+        }
+        let one_percent = (total / 100).max(1);
+        let excluded_percent = total.saturating_sub(available) / one_percent + RESERVE_PERCENT;
+        let capacity = total.saturating_sub(excluded_percent * one_percent) / members.len() as u64;
+        // The planner reads 0 as an unknown size.
+        capacities.extend(members.iter().map(|(drive, _)| (*drive, capacity.max(1))));
+    }
+    capacities
+}
+
+#[cfg(test)]
+mod tests {
+    use membership::DriveBacking;
+
+    use super::*;
+
+    /// Takes the device and free space of each drive. Only the first stores shards, 102,400 bytes.
+    fn capacities(drives: [(u64, u64); 2]) -> Vec<u64> {
+        let reports = (0..)
+            .zip(drives)
+            .map(|(set, (device, free))| NodeDriveStatus {
+                set,
+                total: 1_000_000,
+                free,
+                backing: Some(DriveBacking {
+                    host: "host".to_owned(),
+                    device,
+                    disks: Vec::new(),
+                    metadata_disks: Vec::new(),
+                }),
+                ..NodeDriveStatus::default()
+            });
+        drive_capacities(
+            0,
+            &Layout::new(1, [1]),
+            &[100; 1024],
+            &Vec::from_iter(reports),
+        )
+        .into_values()
+        .collect()
+    }
+
+    #[test]
+    fn capacity_includes_own_shards_but_not_reserve_or_foreign_data() {
+        assert_eq!(capacities([(1, 897_000), (2, 500_000)]), [980_000, 480_000]);
+        assert_eq!(capacities([(1, 0), (2, 0)]), [90_000, 1]);
+    }
+
+    #[test]
+    fn drives_on_one_file_system_have_equal_and_stable_capacities() {
+        assert_eq!(capacities([(1, 500_000), (1, 503_000)]), [295_000; 2]);
+        assert_eq!(capacities([(1, 499_000), (1, 498_000)]), [295_000; 2]);
+    }
+}

@@ -1,0 +1,235 @@
+//! Schedules the rebuild of drives that stay offline onto the free space of others (decision 0103).
+
+use std::collections::BTreeMap;
+use std::error::Error;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use cluster_state::{Command, State};
+use futures_util::future::BoxFuture;
+use layout::{DriveFacts, Edits, Facts, Layout, LayoutChange, RepairPolicy};
+use maintenance::MaintenanceConfigWatch;
+use support::Backoff;
+use tokio::task::spawn_blocking;
+use tokio::time::sleep;
+
+use crate::layout_facts::{measure, observe};
+use crate::local_node::{LayoutReport, LocalNode};
+
+/// How often the leader checks which drives are offline.
+const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// The delays between attempts while neither the plan nor the offline drives change.
+const RETRY_BACKOFF: Backoff = Backoff::new(POLL_INTERVAL, Duration::from_mins(5));
+/// How often the leader checks whether a new plan would gain capacity.
+const GAIN_CHECK_INTERVAL: Duration = Duration::from_hours(1);
+
+/// Watches the pools in use while this node is the Raft leader. Never returns.
+///
+/// A new leader starts all delays from zero: as a follower, it may have been the one that was cut
+/// off.
+pub fn run(node: Arc<LocalNode>, config: MaintenanceConfigWatch) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut monitors = BTreeMap::<u16, PoolMonitor>::new();
+        loop {
+            sleep(POLL_INTERVAL).await;
+            let state = node.cluster_state.view();
+            for (&pool, layout) in &state.layouts {
+                if node.cluster_state.is_leader()
+                    && layout.is_confirmed(state.generation)
+                    && node.store.is_pool_in_use(pool)
+                {
+                    let monitor = monitors.entry(pool).or_default();
+                    monitor
+                        .poll(&node, pool, layout, config.current().repair)
+                        .await;
+                } else {
+                    monitors.remove(&pool);
+                }
+            }
+            let reports = monitors
+                .iter()
+                .map(|(pool, monitor)| (*pool, monitor.report.clone()));
+            *node.layout_reports.lock() = reports.collect();
+        }
+    })
+}
+
+/// Returns whether a node may be offline on purpose, so that its drives are not given up.
+pub fn is_in_maintenance(state: &State, node: u64) -> bool {
+    state.rollouts.unfinished().is_some() || state.rollouts.drained.contains(&node)
+}
+
+/// Measures how long a drive has been offline without interruption.
+#[derive(Default)]
+struct OutageTimer {
+    offline_since: Option<Instant>,
+    /// When its node was last seen offline.
+    node_offline_at: Option<Instant>,
+}
+
+impl OutageTimer {
+    /// Records an observation, and sets the duration in it.
+    fn update(&mut self, drive: &mut DriveFacts, is_in_maintenance: bool, now: Instant) {
+        if drive.offline_for.is_none() || is_in_maintenance {
+            *self = Self::default();
+            return;
+        }
+        let since = *self.offline_since.get_or_insert(now);
+        if drive.is_node_offline {
+            self.node_offline_at = Some(now);
+        }
+        // A node that returns needs time to open its drives, so the drive delay starts only then.
+        let start = self.node_offline_at.filter(|_| !drive.is_node_offline);
+        drive.offline_for = Some(now - start.unwrap_or(since));
+    }
+}
+
+/// The leader's observations of one pool.
+#[derive(Default)]
+struct PoolMonitor {
+    timers: BTreeMap<u16, OutageTimer>,
+    /// The plan revision, and which drives were online, at the last poll.
+    situation: (u64, Vec<bool>),
+    /// The number of attempts in that situation, and the time of the next.
+    retry: Option<(u32, Instant)>,
+    gain_checked_at: Option<Instant>,
+    report: LayoutReport,
+}
+
+impl PoolMonitor {
+    async fn poll(&mut self, node: &LocalNode, pool: u16, layout: &Layout, policy: RepairPolicy) {
+        let Some(mut facts) = observe(node, pool, layout) else {
+            return;
+        };
+        let (state, now) = (node.cluster_state.view(), Instant::now());
+        for ((number, entry), drive) in (0..).zip(&layout.drives).zip(&mut facts.drives) {
+            self.timers.entry(number).or_default().update(
+                drive,
+                is_in_maintenance(&state, entry.node),
+                now,
+            );
+        }
+        let online = facts.drives.iter().map(|drive| drive.offline_for.is_none());
+        let situation = (layout.plan_revision, online.collect());
+        if self.situation != situation {
+            self.situation = situation;
+            self.retry = None;
+            self.report.gain_percent = 0;
+        }
+        if !layout.needs_repair(&facts, policy) {
+            self.report.repair_blocker = None;
+            self.retry = None;
+            if now - *self.gain_checked_at.get_or_insert(now) >= GAIN_CHECK_INTERVAL {
+                self.gain_checked_at = Some(now);
+                self.report.gain_percent =
+                    estimate_gain(node, pool, layout, facts).await.unwrap_or(0);
+            }
+            return;
+        }
+        let (attempts, due) = self.retry.unwrap_or((0, now));
+        if now < due {
+            return;
+        }
+        let result = schedule_repair(node, pool, layout, facts, policy).await;
+        let blocker = result.err().map(|error| error.to_string());
+        if let Some(cause) = &blocker
+            && blocker != self.report.repair_blocker
+        {
+            tracing::warn!(pool, cause, "re-protection is blocked");
+        }
+        self.report.repair_blocker = blocker;
+        self.retry = Some((
+            attempts + 1,
+            Instant::now() + RETRY_BACKOFF.delay_after(attempts),
+        ));
+    }
+}
+
+async fn schedule_repair(
+    node: &LocalNode,
+    pool: u16,
+    layout: &Layout,
+    facts: Facts,
+    policy: RepairPolicy,
+) -> Result<(), Box<dyn Error + Send + Sync>> {
+    let facts = measure(node, pool, layout, facts).await?;
+    let layout = layout.clone();
+    let Some(schedule) = spawn_blocking(move || layout.plan_repair(&facts, policy)).await?? else {
+        return Ok(());
+    };
+    let lost = schedule.drives.iter().filter(|(_, entry)| entry.is_lost);
+    let lost = lost.filter_map(|(drive, _)| node.topology.drive(pool, *drive));
+    let lost = Vec::from_iter(lost.map(|handle| node.topology.endpoint(handle)));
+    let (moves, bytes) = (schedule.progress.moves, schedule.progress.bytes);
+    let change = LayoutChange::Schedule(schedule);
+    node.cluster_state
+        .propose(Command::Layout { pool, change })
+        .await?;
+    if lost.is_empty() {
+        tracing::info!(pool, moves, bytes, "updated the planned moves");
+    } else {
+        tracing::warn!(
+            pool,
+            drives = lost.join(" "),
+            moves,
+            bytes,
+            "started re-protection of offline drives"
+        );
+    }
+    Ok(())
+}
+
+/// Returns the percentage of usable capacity that a plan without edits would add.
+async fn estimate_gain(node: &LocalNode, pool: u16, layout: &Layout, facts: Facts) -> Option<u64> {
+    if layout.pending_moves() > 0 || layout.present_drives().count() <= layout.width.into() {
+        return None;
+    }
+    let facts = measure(node, pool, layout, facts).await.ok()?;
+    let layout = layout.clone();
+    let preview = spawn_blocking(move || layout.preview(&Edits::default(), &facts));
+    let preview = preview.await.ok()?.ok()?;
+    let before = preview.before.capacity.usable_bytes;
+    let gain = preview.after.capacity.usable_bytes.checked_sub(before)?;
+    gain.checked_div(before / 100)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the outage in minutes after one observation per minute: `.` online, `d` drive
+    /// offline, `n` node offline, `m` node offline for maintenance.
+    fn outage_after(observations: &str) -> Option<u64> {
+        let (mut timer, mut drive, mut now) = (
+            OutageTimer::default(),
+            DriveFacts::default(),
+            Instant::now(),
+        );
+        for observation in observations.chars() {
+            now += Duration::from_mins(1);
+            drive.offline_for = (observation != '.').then_some(Duration::ZERO);
+            drive.is_node_offline = "nm".contains(observation);
+            timer.update(&mut drive, observation == 'm', now);
+        }
+        drive.offline_for.map(|outage| outage.as_secs() / 60)
+    }
+
+    #[test]
+    fn outage_restarts_when_the_drive_responds() {
+        assert_eq!(outage_after(".dddd"), Some(3));
+        assert_eq!(outage_after("dddd."), None);
+        assert_eq!(outage_after("dddd.dd"), Some(1));
+    }
+
+    #[test]
+    fn maintenance_does_not_count_as_an_outage() {
+        assert_eq!(outage_after("nnnmmm"), Some(0));
+        assert_eq!(outage_after("nnnmmmnn"), Some(1));
+    }
+
+    #[test]
+    fn returning_node_restarts_the_drive_delay_but_not_the_node_delay() {
+        assert_eq!(outage_after("nnnnnd"), Some(1));
+        assert_eq!(outage_after("nnnnndn"), Some(6));
+    }
+}

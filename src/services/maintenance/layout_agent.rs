@@ -1,0 +1,217 @@
+//! Carries out this node's part of the moves in each layout (commit rule 12, decision 0103).
+//!
+//! The agent derives its work from the cluster state and reports each step there, so it needs no
+//! other checkpoint and no coordinator.
+
+mod copies;
+mod transfers;
+
+use std::collections::{BTreeSet, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster_state::{ClusterState, Command, ProposeError, State};
+use drive::Status;
+use futures_util::StreamExt;
+use futures_util::future::{BoxFuture, join_all, join3};
+use futures_util::stream::FuturesUnordered;
+use layout::{DriveHealth, Layout, LayoutChange, NodeView, RowRef, Step};
+use store::{Mover, Store};
+use tokio::sync::Mutex;
+use tokio::time::{Instant, sleep, timeout};
+use types::{Epoch, NodeId};
+
+use crate::runner::JobRunner;
+
+pub use self::copies::load_layouts;
+
+/// How often the drives are checked while the layout does not change.
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// How often the store is checked while it applies a change.
+const SYNC_POLL_INTERVAL: Duration = Duration::from_millis(2);
+/// How long a complete copy may take to enter service before its source takes the position back.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Runs the agents of all pools. Never returns.
+pub fn run_layout_agent(
+    node: NodeId,
+    cluster_state: Arc<ClusterState>,
+    store: Arc<Store>,
+    runner: Arc<JobRunner>,
+) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let run = |pool| {
+            let agent = Agent {
+                node: node.as_u64(),
+                pool,
+                mover: store.mover(pool)?,
+                cluster_state: Arc::clone(&cluster_state),
+                runner: Arc::clone(&runner),
+                saved_revision: Mutex::new(None),
+            };
+            Some(async move {
+                join3(
+                    agent.maintain_copies(),
+                    agent.take_control_steps(),
+                    agent.run_drive_tasks(),
+                )
+                .await
+            })
+        };
+        join_all(store.pool_ids().into_iter().filter_map(run)).await;
+    })
+}
+
+/// The agent of one pool.
+struct Agent {
+    node: u64,
+    pool: u16,
+    cluster_state: Arc<ClusterState>,
+    mover: Mover,
+    runner: Arc<JobRunner>,
+    /// The newest revision on this node's drives, once they have been read. Held during a write.
+    saved_revision: Mutex<Option<u64>>,
+}
+
+/// Work on one local drive. Each runs at most once at a time.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum DriveTask {
+    Transfer(u16),
+    Purge(u16),
+}
+
+impl Agent {
+    /// Returns the pool's layout if it is confirmed, and has moves or releases.
+    fn view<'a>(&self, state: &'a State) -> Option<NodeView<'a>> {
+        let layout: &Layout = state.layouts.get(&self.pool)?;
+        let health = |drive| match self.mover.drive_status(drive) {
+            Status::Offline(_) | Status::ReadOnly => DriveHealth::Offline,
+            Status::Rebuilding => DriveHealth::Rebuilding,
+            Status::Full => DriveHealth::Readable,
+            Status::Online => DriveHealth::Writable,
+        };
+        (layout.is_confirmed(state.generation) && !layout.is_settled()).then(|| NodeView {
+            layout,
+            node: self.node,
+            admissions: state.admissions(self.pool),
+            health: (0..).take(layout.drives.len()).map(health).collect(),
+        })
+    }
+
+    /// Waits until the layout differs from that in `state`, or for [`POLL_INTERVAL`].
+    async fn wait_for_change(&self, state: &State) {
+        let token = |state: &State| {
+            state
+                .layouts
+                .get(&self.pool)
+                .map(|layout| layout.change_token())
+        };
+        let mut applied = self.cluster_state.watch_applied();
+        let changed = async {
+            while token(&self.cluster_state.view()) == token(state) {
+                if applied.changed().await.is_err() {
+                    sleep(POLL_INTERVAL).await;
+                }
+            }
+        };
+        let _ = timeout(POLL_INTERVAL, changed).await;
+    }
+
+    /// Waits until the store has applied a revision.
+    async fn wait_until_enforced(&self, revision: u64) -> Option<()> {
+        let enforced = async {
+            while self.mover.enforced_revision() < revision {
+                sleep(SYNC_POLL_INTERVAL).await;
+            }
+        };
+        timeout(JOIN_TIMEOUT, enforced).await.ok()
+    }
+
+    /// Commits a change. After `None`, it may still take effect.
+    async fn propose(&self, change: LayoutChange) -> Option<Epoch> {
+        let pool = self.pool;
+        let result = self
+            .cluster_state
+            .propose(Command::Layout { pool, change })
+            .await;
+        result
+            .inspect_err(|error| match error {
+                ProposeError::Rejected(_) => {
+                    tracing::debug!(pool, %error, "layout step is outdated")
+                }
+                _ => tracing::warn!(pool, %error, "failed to update the layout; will retry"),
+            })
+            .ok()
+    }
+
+    async fn propose_step(&self, step: Step, rows: Vec<RowRef>) -> Option<Epoch> {
+        if rows.is_empty() {
+            return None;
+        }
+        let positions = rows.len();
+        let epoch = self.propose(LayoutChange::Step(step, rows)).await?;
+        tracing::debug!(pool = self.pool, ?step, positions, "committed layout step");
+        Some(epoch)
+    }
+
+    async fn take_control_steps(&self) {
+        // When each recent revision was first seen.
+        let mut revisions = VecDeque::<(Instant, u64)>::new();
+        let mut overdue = 0;
+        loop {
+            let state = self.cluster_state.view();
+            if let Some(view) = self.view(&state) {
+                revisions.push_back((Instant::now(), view.layout.revision));
+                while let Some((_, revision)) =
+                    revisions.pop_front_if(|(seen, _)| seen.elapsed() >= JOIN_TIMEOUT)
+                {
+                    overdue = revision;
+                }
+                let rebuilt = self.mover.rebuilt_positions();
+                for (step, rows) in
+                    view.control_steps(self.mover.rebuild_quorum(), &rebuilt, overdue)
+                {
+                    self.propose_step(step, rows).await;
+                }
+            }
+            sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    async fn run_drive_tasks(&self) {
+        let mut running = FuturesUnordered::new();
+        let mut busy = BTreeSet::new();
+        let mut ticks = tokio::time::interval(POLL_INTERVAL);
+        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        loop {
+            tokio::select! {
+                biased;
+                Some(task) = running.next() => drop(busy.remove(&task)),
+                _ = ticks.tick() => for task in self.drive_tasks().into_iter().filter(|task| busy.insert(*task)) {
+                    running.push(self.run_drive_task(task));
+                },
+            }
+        }
+    }
+
+    /// Returns the tasks that may have work.
+    fn drive_tasks(&self) -> Vec<DriveTask> {
+        let state = self.cluster_state.view();
+        let drives = self
+            .view(&state)
+            .into_iter()
+            .flat_map(|view| view.layout.present_drives());
+        let local = drives.filter(|(_, entry)| entry.node == self.node);
+        local
+            .flat_map(|(drive, _)| [DriveTask::Transfer(drive), DriveTask::Purge(drive)])
+            .collect()
+    }
+
+    async fn run_drive_task(&self, task: DriveTask) -> DriveTask {
+        match task {
+            DriveTask::Transfer(drive) => self.run_transfers(drive).await,
+            DriveTask::Purge(drive) => drop(self.purge(drive).await),
+        }
+        task
+    }
+}

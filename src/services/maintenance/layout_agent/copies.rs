@@ -1,0 +1,127 @@
+//! Keeps a copy of the layout on the node's drives, outside the Raft log.
+//!
+//! A restore or forced recovery can bring back rows whose data has since moved. The drives of a node
+//! with a newer copy then reject requests until the cluster state has adopted it.
+
+use std::time::Duration;
+
+use cluster_state::Shared;
+use futures_util::future::BoxFuture;
+use layout::{Layout, LayoutChange};
+use store::{Mover, Store};
+use tokio::time::Instant;
+
+use super::Agent;
+
+/// How often a changed layout is stored while no step waits for it.
+const SAVE_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Makes the local drives reject requests while the cluster state has an older layout than they do.
+/// Call it before the node serves clients or exports its drives.
+pub fn load_layouts(store: &Store) -> BoxFuture<'_, ()> {
+    Box::pin(async move {
+        for mover in store
+            .pool_ids()
+            .into_iter()
+            .filter_map(|pool| store.mover(pool))
+        {
+            load_newest(&mover).await;
+        }
+    })
+}
+
+/// Returns the newest copy, if any, or `None` if no local drive of the pool responds.
+async fn load_newest(mover: &Mover) -> Option<Option<Layout>> {
+    let mut encoded = mover.load_layouts().await?;
+    encoded.dedup();
+    let copies = encoded.iter().filter_map(|bytes| {
+        let copy = serde_json::from_slice::<Layout>(bytes);
+        copy.inspect_err(
+            |error| tracing::error!(%error, "failed to decode a drive's copy of the layout"),
+        )
+        .ok()
+    });
+    Some(
+        copies
+            .max_by_key(|copy| copy.revision)
+            .inspect(|newest| mover.require_revision(newest.revision)),
+    )
+}
+
+impl Agent {
+    /// Stores and reports new revisions, and offers a newer one to a restored state. Never returns.
+    pub(super) async fn maintain_copies(&self) {
+        let mut newest = None;
+        let mut next_save = Instant::now();
+        loop {
+            let state = self.cluster_state.view();
+            let mut saved = self.saved_revision.lock().await;
+            if saved.is_none()
+                && let Some(loaded) = load_newest(&self.mover).await
+            {
+                *saved = Some(loaded.as_ref().map_or(0, |copy| copy.revision));
+                newest = newest
+                    .into_iter()
+                    .chain(loaded.map(Shared::from))
+                    .max_by_key(|copy| copy.revision);
+            }
+            drop(saved);
+            match (state.layouts.get(&self.pool), &newest) {
+                _ if self.cluster_state.is_read_only() => {}
+                (Some(layout), Some(copy)) if layout.revision < copy.revision => {
+                    if !layout.is_confirmed(state.generation) {
+                        tracing::warn!(
+                            pool = self.pool,
+                            "the restored cluster state has an outdated layout; proposing this node's copy"
+                        );
+                        self.propose(LayoutChange::Adopt(Box::new(Layout::clone(copy))))
+                            .await;
+                    }
+                }
+                (Some(layout), _) => {
+                    newest = Some(layout.clone());
+                    if layout.awaits_report(self.node, state.generation) {
+                        self.report(layout.revision).await;
+                    } else if Instant::now() >= next_save {
+                        self.save(layout.revision).await;
+                        next_save = Instant::now() + SAVE_INTERVAL;
+                    }
+                }
+                (None, _) => {}
+            }
+            self.wait_for_change(&state).await;
+        }
+    }
+
+    async fn report(&self, revision: u64) -> Option<()> {
+        self.save(revision).await?;
+        self.wait_until_enforced(revision).await?;
+        self.propose(LayoutChange::Stored {
+            node: self.node,
+            revision,
+        })
+        .await
+        .map(drop)
+    }
+
+    /// Ensures that a local drive has this revision or a later one.
+    pub(super) async fn save(&self, revision: u64) -> Option<()> {
+        let mut saved = self.saved_revision.lock().await;
+        let saved = saved.as_mut()?;
+        if *saved < revision {
+            let state = self.cluster_state.view();
+            let layout = state
+                .layouts
+                .get(&self.pool)
+                .filter(|layout| layout.revision >= revision)?;
+            // The rows of an unchanged pool follow from its arguments.
+            let is_saved = layout.plan_revision == 0
+                || self
+                    .mover
+                    .save_layout(serde_json::to_vec(layout).ok()?)
+                    .await;
+            *saved = is_saved.then_some(layout.revision)?;
+        }
+        Some(())
+    }
+}

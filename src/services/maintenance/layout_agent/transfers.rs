@@ -1,0 +1,288 @@
+//! Copies the positions of a local drive to their targets, and deletes them afterwards.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use admin_types::jobs::JobKind;
+use layout::{LayoutChange, RowRef, Step};
+use store::{Purge, Route, Transfer, TransferKind};
+use support::Backoff;
+use tokio::time::{Instant, sleep};
+use types::{Epoch, Slot};
+
+use super::Agent;
+use crate::runner::{self, Job, JobError, Progress};
+
+/// The most slots that a drive copies with one pass over its index, and vacates at once.
+const SLOTS_PER_TRANSFER: usize = 128;
+/// The source is vacated after a round that took less than this, or after [`ROUNDS_MAX`]. The last
+/// round then has only the changes of that time to copy.
+const SHORT_ROUND: Duration = Duration::from_secs(1);
+const ROUNDS_MAX: usize = 8;
+const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
+const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
+
+/// Every attempt to merge restarts the target's rebuild, so the delay must outgrow its duration.
+const MERGE_RETRY_DELAY_MAX: Duration = Duration::from_hours(30 * 24);
+
+impl Agent {
+    /// Runs transfers from a drive until it has none that can start.
+    pub(super) async fn run_transfers(&self, source: u16) {
+        let mut backoff = Backoff::new(RETRY_DELAY_MIN, RETRY_DELAY_MAX);
+        let mut merge_backoff = Backoff::new(RETRY_DELAY_MIN, MERGE_RETRY_DELAY_MAX);
+        let mut next_merge = Instant::now();
+        let mut last_slot = None;
+        self.clean_up(source).await;
+        while let Some((kind, routes)) = self.next_routes(source, last_slot, next_merge) {
+            if kind == TransferKind::Merge && Instant::now() < next_merge {
+                sleep(RETRY_DELAY_MIN).await;
+                continue;
+            }
+            last_slot = routes.keys().next_back().copied();
+            let mut transfer = self.mover.transfer(kind, source, routes);
+            let finished = match kind {
+                TransferKind::Mirror => self.mirror(source, &mut transfer).await,
+                TransferKind::Merge => self.merge(source, &mut transfer).await,
+            };
+            if let Some(error) = transfer.take_error() {
+                self.log_failure(source, &error);
+            }
+            drop(transfer);
+            self.clean_up(source).await;
+            match finished {
+                Some(_) => backoff.reset(),
+                None if kind == TransferKind::Merge => {
+                    next_merge = Instant::now() + merge_backoff.next_delay()
+                }
+                None => sleep(backoff.next_delay()).await,
+            }
+        }
+    }
+
+    fn log_failure(&self, drive: u16, error: &str) {
+        tracing::warn!(
+            drive = self.mover.endpoint(drive),
+            error,
+            "failed to move some data off a drive; will retry"
+        );
+    }
+
+    /// Puts the positions back into service that no transfer is working on.
+    async fn clean_up(&self, source: u16) {
+        let steps = self
+            .view(&self.cluster_state.view())
+            .map(|view| view.cleanup_steps(source));
+        for (step, rows) in steps.into_iter().flatten() {
+            self.propose_step(step, rows).await;
+        }
+    }
+
+    /// Selects the next slots. They follow `last_slot`, so that failing ones hold up no others.
+    /// Merges come first, except before `next_merge`.
+    fn next_routes(
+        &self,
+        source: u16,
+        last_slot: Option<Slot>,
+        next_merge: Instant,
+    ) -> Option<(TransferKind, BTreeMap<Slot, Route>)> {
+        let state = self.cluster_state.view();
+        let view = self.view(&state)?;
+        let mut candidates = [
+            (TransferKind::Merge, Vec::from_iter(view.merges(source))),
+            (TransferKind::Mirror, view.copies(source).collect()),
+        ];
+        if Instant::now() < next_merge {
+            candidates.reverse();
+        }
+        let (kind, mut due) = candidates.into_iter().find(|(_, due)| !due.is_empty())?;
+        if due
+            .iter()
+            .any(|(at, _)| Some(Slot::new(at.slot)) > last_slot)
+        {
+            due.retain(|(at, _)| Some(Slot::new(at.slot)) > last_slot);
+        }
+        let route = |(at, target): (RowRef, u16)| {
+            (
+                Slot::new(at.slot),
+                Route {
+                    position: at.position,
+                    target,
+                    fence: Epoch::from_u64(at.fence),
+                },
+            )
+        };
+        Some((
+            kind,
+            due.into_iter()
+                .take(SLOTS_PER_TRANSFER)
+                .map(route)
+                .collect(),
+        ))
+    }
+
+    async fn mirror(&self, source: u16, transfer: &mut Transfer) -> Option<Epoch> {
+        for _ in 0..ROUNDS_MAX {
+            self.start_round(Step::Copy, row_refs(transfer), transfer)
+                .await?;
+            let started = Instant::now();
+            self.run_job(JobKind::Rebalance, source, Work::Round(transfer))
+                .await;
+            if started.elapsed() < SHORT_ROUND {
+                break;
+            }
+        }
+        // A drive of the row may have failed since the copy began.
+        let ready = Vec::from_iter(
+            self.view(&self.cluster_state.view())?
+                .copies(source)
+                .map(|(at, _)| at),
+        );
+        let mut rows = row_refs(transfer);
+        rows.retain(|at| ready.contains(at));
+        let vacated = self.start_round(Step::Vacate, rows, transfer).await?;
+        // Requests are waiting, so this round is neither throttled nor paused.
+        while transfer.step().await {}
+        self.save(vacated.as_u64()).await?;
+        transfer.finish().await;
+        self.propose_step(Step::FinishCopy, row_refs(transfer))
+            .await
+    }
+
+    async fn merge(&self, source: u16, transfer: &mut Transfer) -> Option<Epoch> {
+        self.start_round(Step::StartMerge(source), row_refs(transfer), transfer)
+            .await?;
+        self.run_job(JobKind::Heal, source, Work::Round(transfer))
+            .await;
+        self.propose_step(Step::FinishMerge, row_refs(transfer))
+            .await
+    }
+
+    /// Commits a step, and starts a round for the slots in which it has taken effect.
+    async fn start_round(
+        &self,
+        step: Step,
+        rows: Vec<RowRef>,
+        transfer: &mut Transfer,
+    ) -> Option<Epoch> {
+        let epoch = self.propose_step(step, rows).await?;
+        self.wait_until_enforced(epoch.as_u64()).await?;
+        let state = self.cluster_state.view();
+        let layout = state.layouts.get(&self.pool)?;
+        let started = transfer.routes().iter().filter(|(slot, route)| {
+            let row = &layout.rows[slot.index()];
+            let target = match step {
+                Step::StartMerge(_) => row.drive_at(route.position),
+                _ => row.transfer.and(row.moves.first()).map(|next| next.target),
+            };
+            row.fence == epoch.as_u64() && target == Some(route.target)
+        });
+        let slots = started.map(|(slot, _)| *slot).collect();
+        transfer.start_round(slots, epoch).await;
+        Some(epoch)
+    }
+
+    /// Deletes the slots from which a drive has been released.
+    pub(super) async fn purge(&self, drive: u16) -> Option<Epoch> {
+        let state = self.cluster_state.view();
+        let view = self.view(&state)?;
+        let slots = Some(Vec::from_iter(view.releases(drive))).filter(|slots| !slots.is_empty())?;
+        // The drive must reject requests for these slots from now on, even after a restore.
+        self.wait_until_enforced(view.layout.revision).await?;
+        self.save(view.layout.revision).await?;
+        let grants = state.leases.iter().map(|lease| lease.epoch());
+        let fence = grants
+            .fold(Epoch::from_u64(view.layout.revision), Epoch::max)
+            .max(state.membership_epoch(self.pool));
+        drop(state);
+        let mut purge = self.mover.purge(
+            drive,
+            slots.iter().map(|(slot, _)| Slot::new(*slot)).collect(),
+            fence,
+        )?;
+        if let Some(error) = self
+            .run_job(JobKind::Rebalance, drive, Work::Purge(&mut purge))
+            .await
+        {
+            tracing::warn!(
+                drive = self.mover.endpoint(drive),
+                error,
+                "failed to delete data that has moved to other drives; will retry"
+            );
+            sleep(RETRY_DELAY_MAX).await;
+            return None;
+        }
+        self.propose(LayoutChange::Cleaned { drive, slots }).await
+    }
+
+    /// Runs `work` within the budget of background jobs. Returns the error that ended a purge.
+    async fn run_job(&self, kind: JobKind, drive: u16, work: Work<'_>) -> Option<String> {
+        let mut error = None;
+        let job = DriveJob {
+            agent: self,
+            drive,
+            work,
+            error: &mut error,
+        };
+        self.runner
+            .run_alone(kind, &self.mover.endpoint(drive), job)
+            .await;
+        error
+    }
+}
+
+fn row_refs(transfer: &Transfer) -> Vec<RowRef> {
+    let refer = |(slot, route): (&Slot, &Route)| RowRef {
+        slot: slot.number(),
+        position: route.position,
+        fence: route.fence.as_u64(),
+    };
+    transfer.routes().iter().map(refer).collect()
+}
+
+enum Work<'a> {
+    Round(&'a mut Transfer),
+    Purge(&'a mut Purge),
+}
+
+struct DriveJob<'a> {
+    agent: &'a Agent,
+    drive: u16,
+    work: Work<'a>,
+    error: &'a mut Option<String>,
+}
+
+impl Job for DriveJob<'_> {
+    async fn wait_for_work(&mut self, _: &Progress) -> Result<(), JobError> {
+        Ok(())
+    }
+
+    async fn step(&mut self, progress: &Progress) -> Result<runner::Step, JobError> {
+        let has_more = match &mut self.work {
+            Work::Round(transfer) => {
+                let before = transfer.keys();
+                let has_more = transfer.step().await;
+                progress.advance(transfer.keys() - before);
+                if let Some(error) = transfer.take_error() {
+                    self.agent.log_failure(self.drive, &error);
+                    progress.record_errors(1, error);
+                }
+                has_more
+            }
+            Work::Purge(purge) => purge.step().await.unwrap_or_else(|error| {
+                progress.record_errors(1, &error);
+                *self.error = Some(error.to_string());
+                false
+            }),
+        };
+        Ok(if has_more {
+            runner::Step::Continue
+        } else {
+            runner::Step::Exit
+        })
+    }
+
+    /// What the targets have received is the checkpoint.
+    async fn checkpoint(&mut self, _: &Progress) -> Result<(), JobError> {
+        Ok(())
+    }
+}

@@ -1,0 +1,515 @@
+//! Decides which positions move: on an operator's request, and after hardware is lost.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use placement::{
+    Capacity, DomainLevel, DomainLimits, DriveSpec, Plan, PlanError, PlanRequest, Tolerance,
+    plan_layout,
+};
+use types::Geometry;
+
+use crate::change::Schedule;
+use crate::table::{DriveEntry, DriveRole, Labels, Layout, Move, Progress};
+
+/// Automatic re-protection fills no drive beyond this share of its capacity.
+const REPAIR_FILL_PERCENT: u64 = 90;
+
+/// Measurements of a pool.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Facts {
+    /// The erasure code of the standard storage class.
+    pub geometry: Geometry,
+    /// The state of each drive of the layout.
+    pub drives: Vec<DriveFacts>,
+    /// For each slot, the bytes that one position stores.
+    pub shard_bytes: Vec<u64>,
+    /// The time in Unix milliseconds.
+    pub now_ms: u64,
+}
+
+/// Measurements of a drive.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct DriveFacts {
+    /// The bytes that shards may use, or 0 if that is unknown.
+    pub capacity: u64,
+    /// How long it has been offline. `None` if it is online.
+    pub offline_for: Option<Duration>,
+    /// Whether its whole node is unreachable.
+    pub is_node_offline: bool,
+}
+
+/// What an operator wants to change, in addition to filling the spare drives.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Edits {
+    /// The drives to empty. Those that are offline are rebuilt elsewhere.
+    pub drain: BTreeSet<u16>,
+    /// The draining or drained drives to use again.
+    pub undrain: BTreeSet<u16>,
+    /// New labels, by node.
+    pub labels: BTreeMap<u64, Labels>,
+}
+
+/// The space and fault tolerance of a layout when all of its drives are online.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Summary {
+    /// The usable space, and what each drive cannot use.
+    pub capacity: Capacity,
+    /// How many nodes, racks and zones may fail.
+    pub tolerance: [Tolerance; 3],
+    /// The number of positions on each drive.
+    pub positions: Vec<usize>,
+}
+
+/// The effect of [`Edits`].
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Preview {
+    /// The change to propose.
+    pub schedule: Schedule,
+    /// The current layout.
+    pub before: Summary,
+    /// The layout after all moves.
+    pub after: Summary,
+}
+
+impl Preview {
+    /// Returns whether fewer nodes, racks or zones may fail afterwards.
+    pub fn lowers_tolerance(&self) -> bool {
+        let mut levels = self.before.tolerance.iter().zip(self.after.tolerance);
+        levels.any(|(before, after)| after.reads < before.reads || after.writes < before.writes)
+    }
+}
+
+/// The reason why [`Edits`] cannot be applied.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum PreviewError {
+    /// No layout fits.
+    #[error(transparent)]
+    Plan(#[from] PlanError),
+    /// This drive would stay in use, but is offline.
+    #[error("a drive is offline; bring it back, replace it, or drain it too")]
+    Offline(u16),
+    /// This node lacks a label that others have.
+    #[error("only some nodes have a rack or zone; label all of them or none")]
+    Unlabeled(u64),
+    /// The offline drives to drain have more shards of some slot than its parity covers.
+    #[error("too many drives are offline to rebuild their data; bring some of them back")]
+    Unrecoverable,
+}
+
+/// When offline hardware is given up. `None` means never.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct RepairPolicy {
+    /// The delay for a drive whose node is reachable.
+    pub drive_delay: Option<Duration>,
+    /// The delay for the drives of an unreachable node.
+    pub node_delay: Option<Duration>,
+}
+
+/// The reason why positions stay on drives that should lose them.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum RepairBlocker {
+    /// The other drives are already in the affected rows, or share their failure domains.
+    #[error(
+        "no other drive can take over the data without lowering fault tolerance; replace the drive, or add one"
+    )]
+    NoTarget,
+    /// The other drives are too full.
+    #[error("the remaining drives would be more than 90% full; replace the drive, or add one")]
+    NoSpace,
+    /// Such an outage is rarely permanent.
+    #[error("a whole rack or zone is offline; bring it back, or drain its nodes")]
+    DomainOffline,
+    /// Some slot has lost more shards than its parity covers.
+    #[error("too many drives are offline to rebuild their data; bring some of them back")]
+    Unrecoverable,
+}
+
+impl Facts {
+    fn drive(&self, drive: u16) -> DriveFacts {
+        let unknown = DriveFacts {
+            offline_for: Some(Duration::ZERO),
+            ..DriveFacts::default()
+        };
+        self.drives
+            .get(usize::from(drive))
+            .copied()
+            .unwrap_or(unknown)
+    }
+
+    fn is_online(&self, drive: u16) -> bool {
+        self.drive(drive).offline_for.is_none()
+    }
+}
+
+impl Layout {
+    /// Plans `edits`, and fills all online drives in proportion to their size.
+    ///
+    /// # Errors
+    ///
+    /// See [`PreviewError`].
+    pub fn preview(&self, edits: &Edits, facts: &Facts) -> Result<Preview, PreviewError> {
+        let mut next = self.clone();
+        for (drive, entry) in (0..)
+            .zip(&mut next.drives)
+            .filter(|(_, entry)| entry.role != DriveRole::Removed)
+        {
+            let is_online = facts.is_online(drive);
+            if let Some(labels) = edits.labels.get(&entry.node) {
+                entry.labels.clone_from(labels);
+            }
+            entry.role = match entry.role {
+                _ if edits.drain.contains(&drive) => DriveRole::Draining,
+                DriveRole::Draining if edits.undrain.contains(&drive) => DriveRole::Active,
+                DriveRole::Spare if is_online => DriveRole::Active,
+                role => role,
+            };
+            entry.is_lost = !is_online && (entry.is_lost || edits.drain.contains(&drive));
+            if entry.role == DriveRole::Active && !is_online && !entry.is_lost {
+                return Err(PreviewError::Offline(drive));
+            }
+        }
+        if let Some(node) = next.find_unlabeled_node() {
+            return Err(PreviewError::Unlabeled(node));
+        }
+        if !next.can_rebuild_lost(facts) {
+            return Err(PreviewError::Unrecoverable);
+        }
+        let specs = next.specs(facts);
+        let limits =
+            DomainLimits::for_drives(facts.geometry, &specs).ok_or(PlanError::TooFewDrives)?;
+        let plan = next.plan(facts, &specs, limits, true)?;
+        let schedule = self.to_schedule(&next, &plan, facts, true);
+        for (slot, row) in (0..).zip(&mut next.rows) {
+            for planned in schedule.moves.get(&slot).into_iter().flatten() {
+                if let Some(drive) = row.drives.get_mut(usize::from(planned.position)) {
+                    *drive = planned.target;
+                }
+            }
+        }
+        Ok(Preview {
+            schedule,
+            before: self.summarize(facts),
+            after: next.summarize(facts),
+        })
+    }
+
+    /// Returns the space and fault tolerance of the current rows.
+    pub fn summarize(&self, facts: &Facts) -> Summary {
+        let drives = &self.specs(facts);
+        let rows = &self.planner_rows(|_| true);
+        let Facts {
+            geometry,
+            shard_bytes,
+            ..
+        } = facts;
+        let request = PlanRequest {
+            geometry: *geometry,
+            limits: DomainLimits([geometry.drives(); 3]),
+            drives,
+            rows,
+            shard_bytes,
+            balances: false,
+        };
+        Summary {
+            capacity: Capacity::of(&request),
+            tolerance: DomainLevel::ALL
+                .map(|level| Tolerance::of_rows(*geometry, drives, rows, level)),
+            positions: self.position_counts(),
+        }
+    }
+
+    /// Returns whether [`Self::plan_repair`] may have work. It needs no capacities or sizes.
+    pub fn needs_repair(&self, facts: &Facts, policy: RepairPolicy) -> bool {
+        let mut drives = self.present_drives();
+        drives.any(|(drive, entry)| entry.is_lost != self.should_be_lost(drive, facts, policy))
+            || self.has_unplanned_departure()
+    }
+
+    /// Gives up the drives that have been offline for too long, refills those that have returned,
+    /// and completes drains whose moves were dropped. Returns `None` if there is nothing to do.
+    ///
+    /// # Errors
+    ///
+    /// See [`RepairBlocker`].
+    pub fn plan_repair(
+        &self,
+        facts: &Facts,
+        policy: RepairPolicy,
+    ) -> Result<Option<Schedule>, RepairBlocker> {
+        if !self.needs_repair(facts, policy) {
+            return Ok(None);
+        }
+        self.plan_repair_with(facts, policy)
+            .map(Some)
+            .or_else(|blocker| {
+                // A loss that cannot be repaired must not keep a returned drive out of use.
+                let mut drives = BTreeMap::new();
+                for (drive, entry) in self
+                    .present_drives()
+                    .filter(|(drive, entry)| entry.is_lost && facts.is_online(*drive))
+                {
+                    drives.entry(drive).or_insert_with(|| entry.clone()).is_lost = false;
+                }
+                let is_kept = |planned: &&Move| {
+                    !drives.contains_key(&planned.source)
+                        && self
+                            .drive(planned.target)
+                            .is_some_and(DriveEntry::accepts_positions)
+                };
+                let moves = self.slots().map(|(slot, row)| {
+                    (
+                        slot.number(),
+                        Vec::from_iter(row.moves.iter().take_while(is_kept).copied()),
+                    )
+                });
+                let schedule = Schedule {
+                    based_on: self.plan_revision,
+                    moves: moves.collect(),
+                    drives,
+                    progress: self.progress,
+                };
+                if schedule.drives.is_empty() {
+                    Err(blocker)
+                } else {
+                    Ok(Some(schedule))
+                }
+            })
+    }
+
+    fn plan_repair_with(
+        &self,
+        facts: &Facts,
+        policy: RepairPolicy,
+    ) -> Result<Schedule, RepairBlocker> {
+        let mut next = self.clone();
+        let mut balances = self.progress.balances && self.pending_moves() > 0;
+        for (drive, entry) in (0..)
+            .zip(&mut next.drives)
+            .filter(|(_, entry)| entry.role != DriveRole::Removed)
+        {
+            let is_lost = self.should_be_lost(drive, facts, policy);
+            if is_lost && !entry.is_lost && self.is_domain_offline(&entry.labels, facts) {
+                return Err(RepairBlocker::DomainOffline);
+            }
+            balances |= entry.is_lost && !is_lost && entry.role == DriveRole::Active;
+            entry.is_lost = is_lost;
+        }
+        if !next.can_rebuild_lost(facts) {
+            return Err(RepairBlocker::Unrecoverable);
+        }
+        let limits = self.current_limits(facts);
+        let plan_with = |next: &Self| {
+            let mut specs = next.specs(facts);
+            specs.iter_mut().for_each(|spec| {
+                spec.capacity = (spec.capacity / 100 * REPAIR_FILL_PERCENT).max(1)
+            });
+            next.plan(facts, &specs, limits, balances)
+        };
+        let plan = plan_with(&next).or_else(|error| {
+            for (drive, entry) in (0..).zip(&mut next.drives) {
+                if entry.role == DriveRole::Spare && facts.is_online(drive) {
+                    entry.role = DriveRole::Active;
+                }
+            }
+            if next.find_unlabeled_node().is_some() {
+                Err(error)
+            } else {
+                plan_with(&next)
+            }
+        });
+        match plan {
+            Ok(plan) => Ok(self.to_schedule(&next, &plan, facts, balances)),
+            Err(PlanError::NoSpace(_)) => Err(RepairBlocker::NoSpace),
+            Err(PlanError::TooFewDrives | PlanError::Malformed) => Err(RepairBlocker::NoTarget),
+        }
+    }
+
+    fn should_be_lost(&self, drive: u16, facts: &Facts, policy: RepairPolicy) -> bool {
+        let DriveFacts {
+            offline_for,
+            is_node_offline,
+            ..
+        } = facts.drive(drive);
+        let Some((entry, offline_for)) = self.drive(drive).zip(offline_for) else {
+            return false;
+        };
+        let delay = if is_node_offline {
+            policy.node_delay
+        } else {
+            policy.drive_delay
+        };
+        let may_hold_data = || {
+            entry.role == DriveRole::Active
+                || entry.role == DriveRole::Draining && !self.is_drained(drive)
+        };
+        entry.is_lost || delay.is_some_and(|delay| offline_for >= delay) && may_hold_data()
+    }
+
+    /// Returns whether a position would be on an unusable drive after all planned moves.
+    fn has_unplanned_departure(&self) -> bool {
+        let unusable = (0..)
+            .zip(&self.drives)
+            .filter(|(_, entry)| !entry.accepts_positions());
+        let unusable = BTreeSet::<u16>::from_iter(unusable.map(|(drive, _)| drive));
+        !unusable.is_empty()
+            && self
+                .final_rows()
+                .flatten()
+                .any(|drive| unusable.contains(&drive))
+    }
+
+    /// Returns the drives of each row after its planned moves.
+    fn final_rows(&self) -> impl Iterator<Item = Vec<u16>> {
+        self.rows.iter().map(|row| {
+            let follow = |drive, planned: &Move| {
+                if planned.source == drive {
+                    planned.target
+                } else {
+                    drive
+                }
+            };
+            row.drives
+                .iter()
+                .map(|drive| row.moves.iter().fold(*drive, follow))
+                .collect()
+        })
+    }
+
+    /// Returns the limits that keep the fault tolerance of the planned rows.
+    fn current_limits(&self, facts: &Facts) -> DomainLimits {
+        let drives = &self.specs(facts);
+        let rows = self
+            .final_rows()
+            .map(|row| row.into_iter().map(|drive| Some(drive.into())).collect());
+        DomainLimits::preserving(facts.geometry, drives, &Vec::from_iter(rows))
+    }
+
+    /// Returns whether the rack or the zone with these labels has several nodes, all of them offline.
+    fn is_domain_offline(&self, labels: &Labels, facts: &Facts) -> bool {
+        let is_offline = |is_member: &dyn Fn(&Labels) -> bool| {
+            let mut drives = self
+                .present_drives()
+                .filter(|(_, entry)| is_member(&entry.labels));
+            let nodes = BTreeSet::from_iter(drives.clone().map(|(_, entry)| entry.node));
+            nodes.len() > 1 && drives.all(|(drive, _)| facts.drive(drive).is_node_offline)
+        };
+        is_offline(&|other| other == labels) || is_offline(&|other| other.zone == labels.zone)
+    }
+
+    fn find_unlabeled_node(&self) -> Option<u64> {
+        let active = || self.drives.iter().filter(|entry| entry.accepts_positions());
+        let has_racks = active().any(|entry| !entry.labels.rack.is_empty());
+        let has_zones = active().any(|entry| !entry.labels.zone.is_empty());
+        let unlabeled = active().find(|entry| {
+            has_racks && entry.labels.rack.is_empty() || has_zones && entry.labels.zone.is_empty()
+        });
+        unlabeled.map(|entry| entry.node)
+    }
+
+    pub(crate) fn is_lost(&self, drive: u16) -> bool {
+        self.drive(drive).is_none_or(|entry| entry.is_lost)
+    }
+
+    /// Returns whether every row with a lost drive can be read without it.
+    fn can_rebuild_lost(&self, facts: &Facts) -> bool {
+        let needed = facts.geometry.data().max(facts.geometry.read_quorum());
+        let mut affected = self
+            .rows
+            .iter()
+            .filter(|row| row.drives.iter().any(|drive| self.is_lost(*drive)));
+        affected.all(|row| row.voters(|drive| facts.is_online(drive)).len() >= needed)
+    }
+
+    /// Describes the drives to the planner. One of unknown size is assumed to be as full as the
+    /// others, so that it neither gains nor loses many positions.
+    fn specs(&self, facts: &Facts) -> Vec<DriveSpec> {
+        let counts = self.position_counts();
+        let known = facts
+            .drives
+            .iter()
+            .zip(&counts)
+            .filter(|(drive, count)| drive.capacity > 0 && **count > 0);
+        let (bytes, positions) = known.fold((0u64, 0), |(bytes, positions), (drive, count)| {
+            (
+                bytes.saturating_add(drive.capacity),
+                positions + *count as u64,
+            )
+        });
+        let per_position = bytes.checked_div(positions).unwrap_or(1);
+        let entries = (0..)
+            .zip(&self.drives)
+            .zip(self.domains().into_iter().zip(counts));
+        entries
+            .map(|((drive, entry), (domains, count))| DriveSpec {
+                domains,
+                capacity: match facts.drive(drive).capacity {
+                    0 => per_position.saturating_mul(count as u64),
+                    capacity => capacity,
+                },
+                is_active: entry.accepts_positions(),
+            })
+            .collect()
+    }
+
+    fn planner_rows(&self, is_present: impl Fn(u16) -> bool) -> Vec<placement::Row> {
+        let position = |drive: &u16| is_present(*drive).then_some(usize::from(*drive));
+        self.rows
+            .iter()
+            .map(|row| row.drives.iter().map(position).collect())
+            .collect()
+    }
+
+    /// Runs the planner. The positions of lost drives count as vacant, so that they move first.
+    fn plan(
+        &self,
+        facts: &Facts,
+        drives: &[DriveSpec],
+        limits: DomainLimits,
+        balances: bool,
+    ) -> Result<Plan, PlanError> {
+        plan_layout(&PlanRequest {
+            geometry: facts.geometry,
+            limits,
+            drives,
+            rows: &self.planner_rows(|drive| !self.is_lost(drive)),
+            shard_bytes: &facts.shard_bytes,
+            balances,
+        })
+    }
+
+    fn to_schedule(&self, next: &Self, plan: &Plan, facts: &Facts, balances: bool) -> Schedule {
+        let convert = |planned: &placement::Move| {
+            let position = u8::try_from(planned.position).ok()?;
+            let source = self.rows.get(planned.slot)?.drive_at(position)?;
+            let target = u16::try_from(planned.target).ok()?;
+            Some((
+                u16::try_from(planned.slot).ok()?,
+                Move {
+                    position,
+                    source,
+                    target,
+                },
+            ))
+        };
+        let mut moves = BTreeMap::<u16, Vec<Move>>::new();
+        for (slot, planned) in plan.moves.iter().filter_map(convert) {
+            moves.entry(slot).or_default().push(planned);
+        }
+        let changed = (0..).zip(next.drives.iter().cloned());
+        let arrivals: usize = self.rows.iter().map(|row| row.arrivals.len()).sum();
+        Schedule {
+            based_on: self.plan_revision,
+            drives: changed
+                .filter(|(drive, entry)| self.drive(*drive) != Some(entry))
+                .collect(),
+            moves,
+            progress: Progress {
+                started_ms: facts.now_ms,
+                moves: (plan.moves.len() + arrivals) as u64,
+                bytes: plan.moved_bytes,
+                balances,
+            },
+        }
+    }
+}

@@ -1,0 +1,387 @@
+//! A pool: its drives and rows, and the in-memory state that its erasure sets share.
+
+use std::collections::{BTreeMap, HashMap};
+use std::sync::atomic::AtomicUsize;
+use std::sync::{Arc, OnceLock};
+
+use drive::{CommitWatermark, Drive, RecordKey, WatermarkUpdate};
+use erasure::Codec;
+
+use layout::{Layout, PositionState};
+use placement::StorageClasses;
+use tokio::time::Instant;
+use types::{DeploymentId, Epoch, Geometry, NodeId, Slot, SlotMask};
+
+use crate::counters::Counters;
+use crate::encoding::buffers::InlineBudget;
+use crate::encoding::md5::Md5Pool;
+use crate::record::data_ids::DataIdGenerator;
+use crate::set::backlog::Backlog;
+use crate::set::extra_parity::ExtraParity;
+use crate::set::file_check::FullFileCheck;
+use crate::set::heal_queue::HealQueue;
+use crate::set::hedge::HedgeTimer;
+use crate::set::leaseholder::{Lease, Leaseholder};
+use crate::set::member::{Gate, Member};
+use crate::set::position::Position;
+use crate::set::presumption::PresumptionDelay;
+use crate::set::rebuilt::RebuiltPosition;
+use crate::set::rescan::RescanSlots;
+use crate::set::rows::{Rows, Table};
+use crate::set::services::StoreServices;
+use crate::set::slow_heals::SlowHeals;
+use crate::set::under_replicated::UnderReplicated;
+use crate::set::unhealed::UnhealedKeys;
+use crate::set::{BufferBudget, CommitSender, ErasureSet, SetConfig};
+
+/// The read-ahead memory per partition for repairs, and again for verification. It must cover two
+/// windows on each of 16 drives.
+const HEAL_READ_AHEAD_MIB: usize = 32;
+/// A drive stores the log positions of this many others.
+const PEERS_PER_DRIVE: usize = 16;
+
+/// The drives that one layout describes.
+pub(crate) struct Pool {
+    pub(crate) deployment: DeploymentId,
+    /// The pool's number in the deployment.
+    pub(crate) id: u16,
+    /// The index among this process's pools. Nodes may be configured with different pools.
+    pub(crate) number: usize,
+    pub(crate) rows: Arc<Rows>,
+    pub(crate) gate: Arc<Gate>,
+    /// The drives, by number.
+    members: parking_lot::Mutex<Vec<Arc<Member>>>,
+    /// The positions of each slot.
+    positions: Vec<OnceLock<Arc<[Position]>>>,
+    /// The standard geometry at startup. It may be outdated, so use it only for values that all
+    /// geometries of the pool share, or as a performance hint.
+    pub(crate) standard: Geometry,
+    /// The geometries of new objects.
+    pub(crate) classes: parking_lot::RwLock<StorageClasses>,
+    pub(crate) leaseholder: Leaseholder,
+    pub(crate) md5: Arc<Md5Pool>,
+    pub(crate) inline_budget: InlineBudget,
+    pub(crate) data_ids: DataIdGenerator,
+    pub(crate) heal_queue: HealQueue,
+    /// The pending queue entries, which all pools share.
+    pub(crate) backlog: Arc<Backlog>,
+    pub(crate) under_replicated: UnderReplicated,
+    pub(crate) unhealed: UnhealedKeys,
+    pub(crate) extra_parity: parking_lot::Mutex<ExtraParity>,
+    /// When each key first failed to move to another pool because of damage.
+    pub(crate) unmovable_since: parking_lot::Mutex<HashMap<Arc<RecordKey>, Instant>>,
+    pub(crate) full_file_check: FullFileCheck,
+    pub(crate) rescan: RescanSlots,
+    pub(crate) rebuilt: parking_lot::Mutex<BTreeMap<(Slot, usize), RebuiltPosition>>,
+    pub(super) slow_heals: SlowHeals,
+
+    pub(crate) hedge: HedgeTimer,
+    pub(crate) presumption_delay: PresumptionDelay,
+    /// Read-ahead memory for repairs. Verification has its own budget, so that neither waits for
+    /// the other.
+    pub(crate) repair_budget: BufferBudget,
+    pub(crate) verify_budget: BufferBudget,
+    /// Read-ahead memory for downloads, which all pools share.
+    pub(crate) download_budget: BufferBudget,
+    pub(crate) counters: Arc<Counters>,
+    pub(crate) background_commits: CommitSender,
+    pub(crate) services: Arc<StoreServices>,
+    /// The slots that are relocating out of this pool.
+    pub(crate) outgoing_slots: parking_lot::RwLock<SlotMask>,
+    /// All relocating slots.
+    pub(crate) relocating_slots: parking_lot::RwLock<SlotMask>,
+    /// The number of response bodies that are being streamed.
+    pub(crate) active_reads: AtomicUsize,
+
+    codecs: parking_lot::Mutex<Vec<Codec>>,
+}
+
+/// Resources that all pools of a store share.
+pub(crate) struct SharedResources {
+    pub(crate) inline_budget: InlineBudget,
+    pub(crate) backlog: Arc<Backlog>,
+    pub(crate) download_budget: BufferBudget,
+    pub(crate) md5: Arc<Md5Pool>,
+    pub(crate) counters: Arc<Counters>,
+    pub(crate) services: Arc<StoreServices>,
+}
+
+/// Some slots of a pool, which are scanned together.
+#[derive(Clone)]
+pub(crate) struct PoolPart {
+    pub(crate) pool: Arc<Pool>,
+    pub(crate) slots: SlotMask,
+}
+
+impl PoolPart {
+    /// Returns the number of slots that are in any of `parts`.
+    pub(crate) fn count_slots(parts: &[Self]) -> usize {
+        parts
+            .iter()
+            .fold(SlotMask::default(), |all, part| all.or(part.slots))
+            .len()
+    }
+}
+
+impl From<&ErasureSet> for PoolPart {
+    fn from(set: &ErasureSet) -> Self {
+        Self {
+            pool: Arc::clone(&set.pool),
+            slots: set.slot.into(),
+        }
+    }
+}
+
+impl Pool {
+    /// Creates a pool from its sets, of which there is at least one.
+    pub(crate) fn new(
+        number: usize,
+        sets: &[SetConfig],
+        shared: &SharedResources,
+        background_commits: CommitSender,
+    ) -> Self {
+        let SetConfig {
+            deployment,
+            pool: id,
+            standard,
+            reduced,
+            membership,
+            ..
+        } = sets[0];
+        let local_node = shared.services.local_node;
+        let gate = Arc::new(Gate::new());
+        let mut members = Vec::new();
+        let mut nodes = Vec::new();
+        let drives = sets.iter().flat_map(|set| {
+            set.drives
+                .iter()
+                .enumerate()
+                .map(|(index, drive)| (drive, set.nodes.get(index)))
+        });
+        for (number, (drive, node)) in (0..).zip(drives) {
+            let member = Member::new(number, &gate);
+            member.attach(Arc::clone(drive));
+            members.push(Arc::new(member));
+            nodes.push(node.copied().or(local_node).map_or(0, NodeId::as_u64));
+        }
+        let layout = Layout::new(u8::try_from(standard.drives()).unwrap_or(u8::MAX), nodes);
+        let heal_mib = HEAL_READ_AHEAD_MIB * sets.len();
+        let pool = Self {
+            deployment,
+            id,
+            number,
+            rows: Arc::new(Rows::new(Table::new(&layout, &members, local_node, None))),
+            gate,
+            hedge: HedgeTimer::new(members.len()),
+            members: parking_lot::Mutex::new(members),
+            positions: (0..Slot::COUNT).map(|_| OnceLock::new()).collect(),
+            outgoing_slots: parking_lot::RwLock::default(),
+            relocating_slots: parking_lot::RwLock::default(),
+            active_reads: AtomicUsize::new(0),
+            md5: Arc::clone(&shared.md5),
+            counters: Arc::clone(&shared.counters),
+            inline_budget: shared.inline_budget.clone(),
+            data_ids: DataIdGenerator::default(),
+            heal_queue: HealQueue::default(),
+            backlog: Arc::clone(&shared.backlog),
+            under_replicated: UnderReplicated::default(),
+            unhealed: UnhealedKeys::default(),
+            extra_parity: parking_lot::Mutex::default(),
+            unmovable_since: parking_lot::Mutex::default(),
+            full_file_check: FullFileCheck::default(),
+            rescan: RescanSlots::default(),
+            rebuilt: parking_lot::Mutex::default(),
+            slow_heals: SlowHeals::default(),
+            presumption_delay: PresumptionDelay::default(),
+            repair_budget: BufferBudget::new(heal_mib),
+            verify_budget: BufferBudget::new(heal_mib),
+            download_budget: shared.download_budget.clone(),
+            background_commits,
+            services: Arc::clone(&shared.services),
+            standard,
+            classes: parking_lot::RwLock::new(StorageClasses { standard, reduced }),
+            leaseholder: Leaseholder::new(deployment, membership),
+            codecs: parking_lot::Mutex::new(Vec::new()),
+        };
+        pool.merge_peer_log_positions();
+        pool
+    }
+
+    /// Returns the erasure set of a slot.
+    pub(crate) fn set(self: &Arc<Self>, slot: Slot) -> Arc<ErasureSet> {
+        let position = |index| Position {
+            rows: Arc::clone(&self.rows),
+            slot,
+            index,
+        };
+        let drives =
+            self.positions[slot.index()].get_or_init(|| (0..self.width()).map(position).collect());
+        Arc::new(ErasureSet {
+            pool: Arc::clone(self),
+            slot,
+            drives: Arc::clone(drives),
+        })
+    }
+
+    /// Returns the number of positions in a row.
+    pub(crate) fn width(&self) -> usize {
+        self.standard.drives()
+    }
+
+    /// Returns the IDs of the pool's partitions: `pool << 16 | index`.
+    pub(crate) fn partition_ids(&self) -> impl Iterator<Item = usize> + use<> {
+        (usize::from(self.id) << 16..).take(self.rows.table().partitions)
+    }
+
+    /// Returns the partition with this index. Until positions move, it has the slots of one row.
+    pub(crate) fn partition(self: &Arc<Self>, index: usize) -> PoolPart {
+        let slots = SlotMask::all()
+            .iter()
+            .skip(index)
+            .step_by(self.rows.table().partitions);
+        self.part(slots.collect())
+    }
+
+    pub(crate) fn part(self: &Arc<Self>, slots: SlotMask) -> PoolPart {
+        PoolPart {
+            pool: Arc::clone(self),
+            slots,
+        }
+    }
+
+    /// Returns the drive with this number. It is offline unless it has been attached.
+    pub(crate) fn member(&self, number: u16) -> Arc<Member> {
+        let mut members = self.members.lock();
+        let new = (0..=number).skip(members.len());
+        members.extend(new.map(|number| Arc::new(Member::new(number, &self.gate))));
+        Arc::clone(&members[usize::from(number)])
+    }
+
+    /// Returns all drives, including those that the layout does not name.
+    pub(crate) fn members(&self) -> Vec<Arc<Member>> {
+        self.members.lock().clone()
+    }
+
+    /// Sends all further requests to the drives that `layout` names.
+    pub(crate) fn route_by(&self, layout: &Layout) {
+        self.gate.prepare(layout.revision);
+        let members = Vec::from_iter(
+            (0..)
+                .take(layout.drives.len())
+                .map(|number| self.member(number)),
+        );
+        let table = Table::new(
+            layout,
+            &members,
+            self.services.local_node,
+            Some(&self.rows.table()),
+        );
+        let drives = table.holders().count();
+        self.hedge.set_drive_count(drives);
+        self.under_replicated.set_scale(drives / self.width());
+        self.rows.replace(table);
+    }
+
+    /// Returns the number of offline drives that hold a position.
+    pub(crate) fn offline_drives(&self) -> usize {
+        self.rows
+            .table()
+            .holders()
+            .filter(|holder| holder.member.is_offline())
+            .count()
+    }
+
+    /// Returns the number of drives with a position that is offline or rebuilding.
+    pub(crate) fn non_voting_drives(&self) -> usize {
+        let table = self.rows.table();
+        table
+            .holders()
+            .filter(|holder| !holder.member.is_voting() || !holder.arriving.is_empty())
+            .count()
+    }
+
+    /// Records the slots that have too few online drives for a leaseholder to complete a record.
+    pub(crate) fn observe_majorities(&self) {
+        let mut lacking = SlotMask::default();
+        if 2 * self.non_voting_drives() >= self.width() {
+            for (row, slots) in &self.rows.table().rows {
+                let online = row
+                    .select(|state, member| state != PositionState::Vacant && !member.is_offline());
+                if online.len() <= self.width() / 2 {
+                    lacking = lacking.or(*slots);
+                }
+            }
+        }
+        self.presumption_delay.observe(lacking);
+    }
+
+    /// Merges the log positions that the drives store about each other, so that they stay known if
+    /// the drive that stores them fails.
+    pub(crate) fn merge_peer_log_positions(&self) {
+        let members = self.members();
+        for (number, position) in members.iter().flat_map(|member| member.log_positions().1) {
+            if let Some(member) = members.get(usize::from(number)) {
+                member.record_log_position(position);
+            }
+        }
+    }
+
+    /// Sends each drive the watermarks and floors of its slots, and the log positions of some peers.
+    pub(crate) fn send_marks(&self, watermarks: &[CommitWatermark], floors: &[(Slot, Epoch)]) {
+        let table = self.rows.table();
+        let blocks = Vec::from_iter(table.drives.chunks(PEERS_PER_DRIVE));
+        for (index, holder) in table.holders().enumerate() {
+            let watermarks = Vec::from_iter(
+                watermarks
+                    .iter()
+                    .copied()
+                    .filter(|mark| holder.slots.contains(mark.slot)),
+            );
+            let floors = Vec::from_iter(
+                floors
+                    .iter()
+                    .copied()
+                    .filter(|(slot, _)| holder.slots.contains(*slot)),
+            );
+            if watermarks.is_empty() && floors.is_empty() {
+                continue;
+            }
+            // The drives that store a block's positions are spread over the pool, and so over nodes.
+            let peers = blocks[(index + index / PEERS_PER_DRIVE) % blocks.len()].iter();
+            let peer_positions = peers
+                .map(|peer| (peer.member.number, peer.member.known_log_position()))
+                .collect();
+            holder.member.mark_committed(WatermarkUpdate {
+                watermarks,
+                floors,
+                peer_positions,
+            });
+        }
+    }
+
+    /// Requests a heal scan that checks for every shard file instead of a sample.
+    pub(crate) fn request_full_file_check(&self) {
+        self.full_file_check.request();
+        self.heal_queue.request_scan();
+    }
+
+    /// Returns the cached codec for a geometry.
+    pub(crate) fn codec(&self, geometry: Geometry) -> Codec {
+        let mut codecs = self.codecs.lock();
+        if let Some(codec) = codecs.iter().find(|codec| codec.geometry() == geometry) {
+            return codec.clone();
+        }
+        let codec = Codec::new(geometry);
+        codecs.push(codec.clone());
+        codec
+    }
+
+    /// Handles a drive's rejection of the lease's fence, after catching up with the cluster state.
+    ///
+    /// Returns the same lease with a higher fence if the cause was a drive admission, or `None` if
+    /// the lease is lost.
+    pub(crate) async fn handle_fenced(&self, lease: Lease) -> Option<Lease> {
+        self.services.transport.catch_up().await;
+        self.leaseholder.handle_fenced(lease)
+    }
+}

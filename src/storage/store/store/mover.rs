@@ -1,0 +1,150 @@
+//! [`Mover`]: the work on this node's drives that a change of the layout needs.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use drive::{Drive, MetaWrite, Status};
+use futures_util::StreamExt;
+use futures_util::future::BoxFuture;
+use futures_util::stream::FuturesUnordered;
+use layout::RowRef;
+use tokio::time::timeout;
+use types::{Epoch, Slot, SlotMask};
+
+use crate::heal::rebuild::verified_positions;
+use crate::set::pool::Pool;
+use crate::transfer::purge::Purge;
+use crate::transfer::{Route, Transfer, TransferKind};
+
+/// The key of the layout's copy in the metadata KV.
+const LAYOUT_KEY: Bytes = Bytes::from_static(b"store/layout");
+/// How long a further drive may take to store or return that copy, once one has done so.
+const SAVE_TIMEOUT: Duration = Duration::from_millis(250);
+const LOAD_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The operations that move positions within one pool. Created by
+/// [`Store::mover`](crate::Store::mover).
+#[derive(Clone)]
+pub struct Mover {
+    pool: Arc<Pool>,
+}
+
+impl Mover {
+    pub(crate) fn new(pool: &Arc<Pool>) -> Self {
+        Self {
+            pool: Arc::clone(pool),
+        }
+    }
+
+    /// Returns the revision of the layout that this node's drives enforce.
+    pub fn enforced_revision(&self) -> u64 {
+        self.pool.gate.revision()
+    }
+
+    /// Makes the drives reject requests until a layout of at least this revision is applied.
+    pub fn require_revision(&self, revision: u64) {
+        self.pool.gate.require_revision(revision);
+    }
+
+    /// Returns a drive's location for messages.
+    pub fn endpoint(&self, drive: u16) -> String {
+        self.pool.member(drive).endpoint()
+    }
+
+    /// Returns the status of a drive.
+    pub fn drive_status(&self, drive: u16) -> Status {
+        self.pool.member(drive).status()
+    }
+
+    /// Returns how many voting positions a row needs so that another can be rebuilt.
+    pub fn rebuild_quorum(&self) -> usize {
+        let geometry = self.pool.classes.read().standard;
+        geometry.data().max(geometry.read_quorum())
+    }
+
+    /// Stores an encoded layout on this node's drives. Returns whether any of them has it.
+    pub fn save_layout(&self, encoded: Vec<u8>) -> BoxFuture<'_, bool> {
+        Box::pin(async move {
+            let write = MetaWrite {
+                key: LAYOUT_KEY,
+                value: Some(encoded.into()),
+            };
+            let writes = self
+                .pool
+                .members()
+                .into_iter()
+                .map(|member| member.meta_write(vec![write.clone()]));
+            !collect_successes(writes.collect(), SAVE_TIMEOUT)
+                .await
+                .is_empty()
+        })
+    }
+
+    /// Returns the encoded layouts on this node's drives, or `None` if no drive responds.
+    pub fn load_layouts(&self) -> BoxFuture<'_, Option<Vec<Bytes>>> {
+        Box::pin(async move {
+            let reads = self
+                .pool
+                .members()
+                .into_iter()
+                .map(|member| member.meta_scan(LAYOUT_KEY));
+            let found = collect_successes(reads.collect(), LOAD_TIMEOUT).await;
+            (!found.is_empty()).then(|| {
+                found
+                    .into_iter()
+                    .flatten()
+                    .map(|(_, value)| value)
+                    .collect()
+            })
+        })
+    }
+
+    /// Starts to record the changes to some slots on a local drive, in order to copy them. A drive can
+    /// have one transfer at a time.
+    pub fn transfer(
+        &self,
+        kind: TransferKind,
+        source: u16,
+        routes: BTreeMap<Slot, Route>,
+    ) -> Transfer {
+        Transfer::new(&self.pool, kind, source, routes)
+    }
+
+    /// Creates the deletion of released slots from a local drive.
+    ///
+    /// `fence` must not exceed the epoch of a cluster state in which the drive was released from all
+    /// of them. A slot that has been moved back since is then protected by its higher fence.
+    pub fn purge(&self, drive: u16, slots: SlotMask, fence: Epoch) -> Option<Purge> {
+        Some(Purge::new(
+            &self.pool,
+            self.pool.member(drive).unchecked().ok()?,
+            slots,
+            fence,
+        ))
+    }
+
+    /// Returns this node's positions whose rebuild is complete, each with whether its slot has a
+    /// version that could not be read.
+    pub fn rebuilt_positions(&self) -> Vec<(RowRef, bool)> {
+        verified_positions(&self.pool)
+    }
+}
+
+/// Waits for one success, and then at most `limit` for each further response.
+async fn collect_successes<T>(
+    mut requests: FuturesUnordered<drive::DriveFuture<T>>,
+    limit: Duration,
+) -> Vec<T> {
+    let mut successes = Vec::new();
+    loop {
+        let next = if successes.is_empty() {
+            requests.next().await
+        } else {
+            timeout(limit, requests.next()).await.ok().flatten()
+        };
+        let Some(result) = next else { return successes };
+        successes.extend(result.ok());
+    }
+}
