@@ -5,9 +5,10 @@
 An independent implementation of src/storage/drive/FORMAT.md, src/storage/drive/files/FORMAT-files.md,
 src/storage/drive/index/FORMAT-runs.md and src/storage/erasure/frame.rs. It writes nothing. Stop the server first.
 
-A record is healthy if every drive of its erasure set holds it and a shard with valid frame hashes.
+A record is healthy if every drive in the row of its slot holds it and a shard with valid frame hashes.
 Superseded records, which drives remove lazily, are counted separately. Prints unhealthy records
-(with --all, every record), other damage, orphaned files and the totals.
+(with --all, every record), other damage, orphaned files and the totals. Damage includes wrong usage
+counters, and records outside their row that no move explains.
 
 Object names are encrypted. The cluster secret is read from SARSEN_CLUSTER_SECRET, SARSEN_STATE_DIR
 or the shares on the given drives.
@@ -25,7 +26,7 @@ import os
 import stat
 import struct
 import uuid
-from collections import defaultdict
+from collections import Counter, defaultdict
 
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
 
@@ -175,7 +176,7 @@ class FieldReader:
 
     def varint(self):
         value = 0
-        for shift in range(0, 35, 7):
+        for shift in range(0, 70, 7):
             byte = self.number(1)
             value |= (byte & 127) << shift
             if byte < 128:
@@ -260,7 +261,7 @@ def find_secret(paths, variables=os.environ):
 
 # --- One drive ----------------------------------------------------------------------------------
 
-FORMAT_LEVEL = 8
+FORMAT_LEVEL = 9
 CHECKSUM_FIELD = b',\n  "checksum": "'
 DELETED_ENTRY = None
 OBJECT, MARKER, TOMBSTONE = 1, 2, 3
@@ -268,6 +269,11 @@ NOWHERE, INLINE, FILE, PARTS = 0, 1, 2, 3
 RECORD, FENCE, WATERMARK, FLOOR, DROP, META, DRIVE_STATE, GENERATION = range(1, 9)
 FIRST_BATCH = 4096
 LOOK_AHEAD = 24 << 20
+SLOTS = 1024
+META_PREFIX, BUCKET_USAGE_PREFIX, SLOT_USAGE_PREFIX = (bytes(8) + bytes([space]) for space in (9, 10, 12))
+LAYOUT_KEY = META_PREFIX + b"store/layout"
+# The indices of the usage counters that are compared with the records.
+RECOUNTED = BYTES, VERSIONS, MARKERS = 0, 3, 4
 
 
 class Record:
@@ -280,6 +286,7 @@ class Record:
         head = fields.bytes(96)
         (self.kind, self.location, _, _, version, self.k, self.m, self.rotation) = head[:8]
         self.header = head
+        self.slot = int.from_bytes(head[10:12], "little")
         self.size = int.from_bytes(head[48:56], "little")
         self.data = head[80:96]
         # Identifies the version that a newer record supersedes: the null version, or the one with this `created_seq`.
@@ -353,7 +360,7 @@ class Drive:
 
     def __init__(self, path, secret):
         self.path, self.damage, self.records, self.generations = path, [], {}, {}
-        self.segments, self.used_files = {}, set()
+        self.segments, self.layout = {}, None
         identity = read_identity(path)
         self.derive_keys(identity, secret)
         index = os.path.join(path, "index")
@@ -368,6 +375,8 @@ class Drive:
             self.read_log(manifest)
             for run in reversed(manifest["runs"]):
                 self.guard(f"run {run['id']:016x}", self.read_run, run)
+            if not self.damage and not manifest["rebuilding"]:
+                self.guard("usage counters", check_usage, self.table, manifest)
         self.table.update(self.tail)
         for key, value in sorted(self.table.items()):
             if value is not DELETED_ENTRY:
@@ -386,8 +395,9 @@ class Drive:
     def derive_keys(self, identity, secret):
         self.deployment = uuid.UUID(identity["deployment"]).bytes
         self.id = uuid.UUID(identity["drive"]).bytes
-        self.set = (identity["pool"], identity["set"])
-        self.drive_index, self.set_len = identity["index"], identity["data"] + identity["parity"]
+        self.pool = identity["pool"]
+        self.drive_index, self.width = identity["index"], identity["data"] + identity["parity"]
+        self.number = identity["set"] * self.width + self.drive_index
         self.material = self.deployment + self.id + derive_key("sarsen 2026-12-26 drives v1", secret or b"")
         if self.key("sarsen drive key check v2")[:16].hex() != identity["check"]:
             raise Damaged("the drive is encrypted and the cluster secret is unavailable")
@@ -426,7 +436,7 @@ class Drive:
         fields = FieldReader(self.decrypt(self.key("sarsen drive manifest v1"), self.file("index", name), 32, clear=8))
         if fields.bytes(8) != b"sarsenm1" or name != f"MANIFEST-{fields.number(8):016x}":
             raise Damaged("wrong magic or manifest number")
-        fields.bytes(16)
+        rebuilding, _ = fields.number(8), fields.number(8)
         begin = [fields.number(8) for _ in range(4)]
         fields.bytes(16 * 8)
         for length in (10, 10, 26, 32, 18):
@@ -437,7 +447,7 @@ class Drive:
             runs.append({**run, "first": fields.length_prefixed(), "last": fields.length_prefixed()})
         if not fields.done():
             raise Damaged("trailing bytes")
-        return {"begin": begin, "runs": runs}
+        return {"begin": begin, "runs": runs, "rebuilding": rebuilding}
 
     # Runs
 
@@ -524,7 +534,7 @@ class Drive:
             self.apply(number, offset + 256, batch["body"])
             state.update(next=batch["number"] + 1, chain=batch["crc"])
             gap, start, offset = None, offset, offset + batch["length"]
-            if self.set_len == 1 and data[offset : offset + 4096] == parity_of(data[start:offset]):
+            if self.width == 1 and data[offset : offset + 4096] == parity_of(data[start:offset]):
                 offset += 4096
 
     def apply(self, segment, base, body):
@@ -545,6 +555,11 @@ class Drive:
             elif kind == DROP:
                 entry.bytes(12)
                 self.tail[self.decrypt_name("sarsen drive log drop v2", entry.bytes(entry.number(4)))] = DELETED_ENTRY
+            elif kind == META:
+                key_len, value_len = entry.number(4), entry.number(4)
+                if META_PREFIX + entry.bytes(key_len) == LAYOUT_KEY:
+                    value = self.decrypt_name("sarsen drive log value v2", entry.bytes(value_len))
+                    self.tail[LAYOUT_KEY] = b"\x10" + value
             elif kind == GENERATION:
                 key, generation = bytes(8) + b"\x08" + entry.bytes(16), entry.bytes(4)
                 gone = generation == b"\xff" * 4
@@ -558,6 +573,8 @@ class Drive:
             self.guard(f"record {name_of(record)}", self.read_record, record)
         elif key[8] == 8:
             self.generations[key[9:]] = int.from_bytes(value[1:], "little")
+        elif key == LAYOUT_KEY:
+            self.layout = json.loads(value[1:])
 
     def read_record(self, record):
         segment = memoryview(self.segment(record.segment))
@@ -580,27 +597,28 @@ class Drive:
             record.extents = extents_of(record.metadata)
         self.records[record.key] = record
 
-    def has_shards(self, record):
-        """Returns whether this drive's shards of the record are present and valid."""
-        good = [self.has_extent(record, extent) for extent in record.extents]
+    def has_shards(self, record, position):
+        """Returns whether this drive has valid shards of the record for a position in its row."""
+        good = [self.has_extent(record, extent, position) for extent in record.extents]
         return all(good)
 
-    def has_extent(self, record, extent):
+    def has_extent(self, record, extent, position):
         if extent.location == INLINE:
-            return extent.check(self.deployment, self.drive_index, record.frame)
+            return extent.check(self.deployment, position, record.frame)
         label = f"shard of {name_of(record)}"
         frames = self.guard(label, self.read_shard, record, extent.data)
         if frames is None:
             return False
-        if extent.check(self.deployment, self.drive_index, frames):
+        if extent.check(self.deployment, position, frames):
             return True
         self.damage.append(f"{label}: a frame is damaged")
         return False
 
+    def shard_name(self, data):
+        return f"{uuid.UUID(bytes=data)}.{self.generations.get(data, 0)}"
+
     def read_shard(self, record, data):
-        name = f"{uuid.UUID(bytes=data)}.{self.generations.get(data, 0)}"
-        self.used_files.add(name)
-        content = self.file("shards", f"{data[0]:02x}", name)
+        content = self.file("shards", f"{data[0]:02x}", self.shard_name(data))
         if derive_key("sarsen shard file header v1", content[:4064]) != content[4064:4096]:
             raise Damaged("header checksum mismatch")
         fields = FieldReader(content)
@@ -624,7 +642,57 @@ class Drive:
         found = set()
         for fan_out in range(256):
             found.update(os.listdir(os.path.join(self.path, "shards", f"{fan_out:02x}")))
-        return sorted(found - self.used_files)
+        return sorted(found - {self.shard_name(data) for record in self.records.values() for data in record.files})
+
+    def count_pool_drives(self):
+        """Returns the number of drives that the pool has at least, according to this drive."""
+        with contextlib.suppress(Damaged, OSError, ValueError, KeyError):
+            return len(json.loads(self.file("sarsen.registry"))["pools"][str(self.pool)]["drives"])
+        return max(self.number + 1, self.width)
+
+
+def read_counters(table, prefix):
+    """Returns the usage counters in one key space, by bucket ID, slot and index."""
+    counters = Counter()
+    for key, value in table.items():
+        if key.startswith(prefix) and value is not DELETED_ENTRY and value[0] == 0x15:
+            fields = FieldReader(value, 1)
+            bucket, slot, bitmap = key[9:17], int.from_bytes(key[17:], "big"), fields.varint()
+            counters.update({(bucket, slot, index): fields.varint() for index in range(64) if bitmap >> index & 1})
+    return counters
+
+
+def count_usage(table):
+    """Computes the `RECOUNTED` counters of each slot from the records, in the form of `read_counters`."""
+    records = [Record(key, value) for key, value in table.items() if any(key[:8]) and value is not DELETED_ENTRY]
+    newest = {record.version: record for record in sorted(records, key=lambda record: record.seq)}
+    counters = Counter()
+    for record in newest.values():
+        bucket, is_object_key, slot = record.key[:8], record.key[8] == 1, record.slot
+        if record.kind != TOMBSTONE:
+            shard = 0 if record.location == NOWHERE else -(-record.size // record.k)
+            counters[bytes(8), slot, BYTES] += record.record_len + 180 + shard
+        if is_object_key and record.kind == OBJECT:
+            counters[bucket, slot, BYTES] += record.size
+            counters[bucket, slot, VERSIONS] += record.version[1] is not None
+        elif is_object_key and record.kind == MARKER:
+            counters[bucket, slot, MARKERS] += 1
+    return counters
+
+
+def check_usage(table, manifest):
+    """Raises `Damaged` if the runs have usage counters that are stamped as exact, but are wrong."""
+    if table.get(BUCKET_USAGE_PREFIX + bytes(8)) != struct.pack("<BBQQB", 0x13, 2, *manifest["begin"][2:], 3):
+        return
+    stored, counted, sums = read_counters(table, SLOT_USAGE_PREFIX), count_usage(table), Counter()
+    for key in sorted(stored | counted):
+        bucket, slot, index = key
+        if index in RECOUNTED and stored[key] != counted[key]:
+            raise Damaged(f"counter {index} of bucket {bucket.hex()}, slot {slot} is {stored[key]}, not {counted[key]}")
+        if any(bucket):
+            sums[bucket, 0, index] += stored[key]
+    if sums != read_counters(table, BUCKET_USAGE_PREFIX):
+        raise Damaged("the counters of a bucket are not the sum of its slots")
 
 
 def block_entries(body):
@@ -680,25 +748,45 @@ def name_of(record):
     return f"{space} {bucket:016x}/{text!r}{part} created_seq {format_seq(record.created_seq)} seq {format_seq(record.seq)}"
 
 
+def find_rows(members):
+    """Returns the row of each slot, given drives of one pool."""
+    if layouts := [drive.layout for drive in members if drive.layout]:
+        distinct, indices = max(layouts, key=lambda layout: layout["revision"])["rows"]
+        return [distinct[index] for index in indices]
+    width, count = members[0].width, max(drive.count_pool_drives() for drive in members)
+    return [{"drives": [(slot * width + position) % count for position in range(width)]} for slot in range(SLOTS)]
+
+
+def list_moving_drives(row):
+    """Returns the targets, sources and released drives of a row."""
+    targets = [target for _, _, target in row.get("moves", [])]
+    sources = [source for arrival in row.get("arrivals", {}).values() for source in arrival["sources"]]
+    return [int(drive) for drive in (*targets, *sources, *row.get("released", {}))]
+
+
 def check_records(drives):
-    """Yields a result for each record on any drive."""
-    by_set = defaultdict(list)
+    """Yields a result for each record in its row, and adds misplaced records to the damage of their drive."""
+    by_pool = defaultdict(list)
     for drive in drives:
-        by_set[(drive.deployment, drive.set)].append(drive)
-    for members in by_set.values():
-        copies = defaultdict(list)
+        by_pool[(drive.deployment, drive.pool)].append(drive)
+    for members in by_pool.values():
+        rows, copies = find_rows(members), defaultdict(list)
         for drive in members:
             for key, record in drive.records.items():
-                copies[key].append((drive, record))
+                row = rows[record.slot]
+                if drive.number in row["drives"]:
+                    copies[key].append((drive, record))
+                elif drive.number not in list_moving_drives(row):
+                    drive.damage.append(f"record {name_of(record)}: the drive is not in the row of slot {record.slot}")
         newest = {}
         for key, replicas in copies.items():
             version = replicas[0][1].version
             newest[version] = min(newest.get(version, key), key)
         for key, replicas in sorted(copies.items()):
-            yield check_record(replicas, replaced=newest[replicas[0][1].version] != key)
+            yield check_record(replicas, rows, replaced=newest[replicas[0][1].version] != key)
 
 
-def check_record(replicas, replaced):
+def check_record(replicas, rows, replaced):
     record = replicas[0][1]
     kinds = {OBJECT: "object", MARKER: "marker", TOMBSTONE: "tombstone"}
     placed = {NOWHERE: "nowhere", INLINE: "inline", FILE: "file", PARTS: "parts"}
@@ -707,7 +795,7 @@ def check_record(replicas, replaced):
         for drive, copy in replicas
         if (copy.header, copy.files, copy.metadata) == (record.header, record.files, record.metadata)
     ]
-    shards = sum(drive.has_shards(copy) for drive, copy in matching)
+    shards = sum(drive.has_shards(copy, rows[record.slot]["drives"].index(drive.number)) for drive, copy in matching)
     drives = record.k + record.m
     return {
         "record": name_of(record),

@@ -37,6 +37,7 @@ CORE_SUITES = (
 )
 # It also has these tests: the main faults, and one case for each feature outside S3 and IAM.
 CORE_CASES = (
+    "cluster/test_layout_moves.py::test_only_drive_is_exchanged_under_load",
     "cluster/test_linearizability.py::test_linearizable_under_node_kills",
     "cluster/test_linearizability.py::test_linearizable_under_partitions",
     "cluster/test_node_loss.py::test_keys_stay_available_when_a_node_is_killed_during_writes",

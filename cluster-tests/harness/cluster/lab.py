@@ -102,6 +102,12 @@ class Node(Endpoint):
     def urls(self):
         return [f"{self.endpoint}{drive}" for drive in self.drives]
 
+    def new_drive(self):
+        """Creates an empty directory that is not in the arguments, and returns it."""
+        self.drives = [*self.drives, self.home / f"drive{len(self.drives) + 1}"]
+        self.drives[-1].mkdir()
+        return self.drives[-1]
+
     def spawn(self):
         inherited = {name: os.environ[name] for name in ("PATH", "LANG", "RUST_BACKTRACE") if name in os.environ}
         environment = {
@@ -247,6 +253,17 @@ class Lab:
         for node in self.nodes:
             node.kill()
         return self.cleanup.__exit__(*error)
+
+    def new_node(self, drives=None):
+        """Adds a node on a loopback address, neither registered nor started. Its arguments include its `urls()`."""
+        [(host, port, _)] = loopback(1)
+        node = Node(len(self.nodes) + 1, host, port, drives or len(self.nodes[0].drives))
+        self.cleanup.push(node.__exit__)
+        node.variables = dict(self.nodes[0].variables)
+        node.arguments = [*self.arguments, *node.urls()]
+        node.log.touch()
+        self.nodes.append(node)
+        return node
 
     def drive_urls(self):
         """Returns all drive URLs, interleaved so that every erasure set spans all nodes."""

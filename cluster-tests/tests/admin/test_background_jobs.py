@@ -119,7 +119,7 @@ def test_decommission_resumes():
         decommission(server, "start", 0)
         crash_midway(job)
         wait_for_relocation(server)
-        assert "empty" in decommission(server, "status").splitlines()[0]
+        wait_until("the pool is empty", lambda: "empty" in decommission(server, "status").splitlines()[0])
         assert len(list_keys(server.client(), bucket)) == ITEMS
 
 

@@ -5,9 +5,9 @@ import urllib.parse
 
 import pytest
 
-from harness import MIB, Server, wait_until
+from harness import MIB, Server, layout, wait_until
 from harness.admin_api import admin_request
-from harness.advisor import wait_for_findings
+from harness.advisor import findings, wait_for_findings
 from harness.cluster.lab import Lab
 
 
@@ -36,6 +36,31 @@ def test_map_simulates_drive_failures_and_locates_an_object(server):
     assert holders() == [False] * 4
     server.client().put_object(Bucket=bucket, Key="k")
     wait_until("all drives hold the object", lambda: all(holders()))
+
+
+@pytest.mark.slow
+def test_status_follows_the_rows_and_ignores_a_drained_node():
+    with Lab(nodes=4, drives=1) as lab:
+        for node in lab.nodes:
+            node.variables["MINIO_ERASURE_SET_DRIVE_COUNT"] = "3"
+        first, *_, last = lab.start().nodes
+        lab.wait_healed()
+        # These drives have different set numbers, but share rows.
+        assert fault_map(first, node=[first.address, last.address])["tolerance"]["read"] is None
+        assert [one["read"] for one in fault_map(first)["sets"]] == [{"drives": 1, "nodes": 1}] * 2
+
+        labels = [f"--label={node.address}=rack{number}" for number, node in enumerate(lab.nodes)]
+        layout.apply(first, "--drain", last.address, *labels)
+        layout.wait_until_settled(first)
+        last.kill()
+        wait_until("the node is offline", lambda: not fault_map(first)["nodes"][3]["online"], 60)
+        nominal = dict.fromkeys(["read", "write", "clusterState"], {"drives": 1, "nodes": 1, "racks": 1})
+        wait_until("the tolerance is nominal", lambda: fault_map(first)["tolerance"] == nominal, 60)
+        after = fault_map(first)
+        (drive,) = after["sets"][1]["drives"]
+        assert (after["status"], drive["state"], drive["unused"]) == ("healthy", "offline", True)
+        wait_until("the node is not reported", lambda: "node-offline" not in findings(first), 30)
+        lab.wait_safe_to_stop(first)
 
 
 def test_map_predicts_real_node_failures_and_responds_without_quorum():

@@ -4,7 +4,7 @@ import random
 
 import pytest
 
-from harness import KIB, Server, assert_equal, wait_until
+from harness import KIB, Server, assert_equal, layout, wait_until
 from harness.healing import PUBLIC_METRICS, wait_healed, wipe_drive
 from harness.mounts import log_contains
 from harness.multipart import complete_upload, create_upload, upload_parts
@@ -55,6 +55,27 @@ def test_bucket_that_is_created_again_starts_empty(server):
     assert_equal(server.signed_request("DELETE", f"/{bucket}", headers=headers)[0], 204, "status of the deletion")
     s3.create_bucket(Bucket=bucket)
     wait_for_exact_usage(server, bucket)
+
+
+@pytest.mark.slow
+def test_usage_stays_the_same_while_a_drive_is_drained():
+    with Server(pools=(5,), variables={"SARSEN_ERASURE_SET_DRIVE_COUNT": "4"}) as server:
+        s3, bucket = server.client(), server.bucket()
+        for number in range(200):
+            s3.put_object(Bucket=bucket, Key=f"fixed{number}", Body=bytes(number))
+        wait_for_exact_usage(server, bucket)
+        expected, seen = reported_usage(server), []
+        layout.apply(server, "--force", "--drain", server.drives[0])
+
+        def is_finished():
+            seen.append(reported_usage(server))
+            status = layout.status(server)
+            return status["settled"] and not any(drive["releasedSlots"] for drive in status["drives"])
+
+        wait_until("the drive is empty", is_finished, 240)
+        assert_equal([usage for usage in seen if usage != expected], [], "other totals during the moves")
+        change_randomly(s3, bucket, 1)
+        wait_for_exact_usage(server, bucket)
 
 
 @pytest.mark.slow

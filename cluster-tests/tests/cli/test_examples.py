@@ -9,7 +9,7 @@ import subprocess
 
 import pytest
 
-from harness import MIB, PASSWORD, SECRET, USER, Server, free_port, ldap, sts, wait_until
+from harness import MIB, PASSWORD, SECRET, USER, Server, free_port, layout, ldap, sts, wait_until
 from harness.cli import Client
 from harness.events import Receiver
 from harness.identity_providers import Provider, trust_ca
@@ -118,6 +118,10 @@ class Shell:
         for command, action in [("undo --detach", "pause"), ("job resume", "resume")]:
             if command in code:
                 self.sarsen("admin", "jobs", action, "mystore", "bulk")
+        if "layout add" in code:
+            (self.sarsen.home / "data5").mkdir()
+        if "layout plan" in code:
+            layout.wait_until_online(self.server)
         if "$TEMPORARY_KEY" in code:
             self.sarsen.variables["TEMPORARY_KEY"] = sts.assume(self.server, "alice", SECRET)["user"]
         if re.search("sarsen server|cluster-state (restore|recover)", code):

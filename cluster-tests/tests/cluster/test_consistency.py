@@ -4,6 +4,7 @@ import http.client
 import itertools
 import json
 import threading
+import time
 
 import pytest
 from botocore.exceptions import ClientError
@@ -239,7 +240,8 @@ def test_quota_is_eventually_enforced_on_all_nodes(lab):
 
     def is_full(node):
         try:
-            node.s3.put_object(Bucket=bucket, Key="more", Body=b"x")
+            # A new key each time, because an overwrite needs no further quota.
+            node.s3.put_object(Bucket=bucket, Key=f"more-{time.monotonic_ns()}", Body=b"x")
             return False
         except ClientError as error:
             assert_equal(error.response["Error"]["Code"], "XMinioAdminBucketQuotaExceeded", "error code")

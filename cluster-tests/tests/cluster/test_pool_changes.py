@@ -368,7 +368,7 @@ def test_replacement_node_persists_its_ids_before_raft_is_available(plan):
         stored = fill(retrying_client(nodes[1]), bucket, 30)
         offline, survivor, new = nodes
         wait_until(
-            "the layout is persisted", lambda: all(any(node.home.glob("pool0/1/**/sarsen.layout")) for node in nodes)
+            "the registry is stored", lambda: all(any(node.home.glob("pool0/1/**/sarsen.registry")) for node in nodes)
         )
         for node in nodes:
             node.kill()
@@ -399,7 +399,7 @@ def test_wiped_first_pool_with_a_different_root_does_not_bootstrap():
         pools.add(nodes, 1)
     with pools:
         wait_until(
-            "the layout is persisted", lambda: all(any(node.home.glob("pool1/1/**/sarsen.layout")) for node in old)
+            "the registry is stored", lambda: all(any(node.home.glob("pool1/1/**/sarsen.registry")) for node in old)
         )
         pools.kill()
         for node in old:
@@ -441,6 +441,23 @@ def test_cluster_state_survives_a_full_restart_with_a_pool_omitted(plan):
         for node in nodes:
             node.wait()
         assert_bucket_contents(retrying_client(nodes[2]), bucket, stored, "with both pools again")
+
+
+@pytest.mark.root
+@pytest.mark.slow
+@pytest.mark.min_nodes(3)
+def test_emptied_pool_can_be_erased_while_all_nodes_are_stopped(plan):
+    with Pools(3, (3, 2)) as pools:
+        nodes, bucket = pools.nodes, pools.nodes[0].bucket()
+        stored = fill(retrying_client(nodes[1]), bucket, 10)
+        decommission(nodes[0], "start", 0)
+        wait_until("the pool is empty", lambda: "empty" in decommission(nodes[0], "status"), MOVE_SECONDS)
+        pools.kill()
+        for node in nodes:
+            wipe_drive(node.home / "pool0")
+            node.arguments = pools.drive_args[1:]
+        pools.start()
+        assert_bucket_contents(retrying_client(nodes[2]), bucket, stored, "without the first pool")
 
 
 @pytest.mark.root
@@ -705,7 +722,7 @@ def test_pool_on_one_node_is_rejected_then_forced_lost_and_abandoned():
         # The old drives also stay out once the cluster has dropped the pool.
         restart_all(pools.drive_args[:1])
         wait_until(
-            "the pool is dropped", lambda: '"removed":true' in (first.home / "pool0/1/sarsen.layout").read_text(), 60
+            "the pool is dropped", lambda: '"removed":true' in (first.home / "pool0/1/sarsen.registry").read_text(), 60
         )
         restart_all(pools.drive_args)
         assert_exits(extra, "pool was abandoned")

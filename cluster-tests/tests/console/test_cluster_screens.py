@@ -6,7 +6,7 @@ import re
 import pytest
 from playwright.sync_api import expect
 
-from harness import MIB, Server, body, shard_files, wait_until
+from harness import MIB, PASSWORD, Server, body, shard_files, wait_until
 from harness.cli import ALIAS, client
 from harness.cluster.lab import Lab
 from harness.gateway import Gateway, with_console
@@ -95,6 +95,44 @@ def test_heal_job_restores_a_shard_and_reports_a_lost_object(server, console):
     console.select_action(f"{bucket}/a b/file", "Delete")
     console.submit("Delete")
     assert s3.list_objects_v2(Bucket=bucket)["KeyCount"] == 0
+
+
+@pytest.mark.slow
+def test_drive_is_added_and_another_is_drained_and_removed(open_console):
+    with with_console(Server(drives=4)) as server:
+        s3, bucket = server.client(), server.bucket()
+        stored = fill(s3, bucket, 15)
+        old, new = str(server.drives[0]), str(server.home / "new")
+        (server.home / "new").mkdir()
+        console = open_console(server.console_url).sign_in()
+        console.goto("/cluster/layout")
+        console.click("Add drives")
+        console.fill("Drives", new)
+        console.fill("Current password", PASSWORD)
+        console.submit("Add")
+        expect(console.row(new)).to_contain_text("Online", timeout=60_000)
+
+        def drain():
+            console.select_action(old, "Drain drive")
+            console.click("Show plan")
+            console.expect_text("1024 → 0")
+            console.audit("layout-plan")
+            console.submit("Apply")
+
+        client(server)("admin", "jobs", "pause", ALIAS, "rebalance")
+        drain()
+        expect(console.row(old)).to_contain_text("Draining")
+        console.audit("layout-moving")
+        console.click("Cancel moves")
+        console.submit("Cancel moves")
+        console.expect_text("Settled")
+        client(server)("admin", "jobs", "resume", ALIAS, "rebalance")
+        drain()
+        expect(console.row(old)).to_contain_text("Safe to unplug", timeout=240_000)
+        console.select_action(old, "Remove")
+        console.submit("Remove")
+        expect(console.row(old)).to_have_count(0)
+        assert_bucket_contents(s3, bucket, stored, "after the removal")
 
 
 @pytest.mark.slow

@@ -36,6 +36,7 @@ SCRIPT_TIMEOUT_SECONDS = 480
 SLOW_PAGES = {
     "add-capacity.md",
     "decommission.md",
+    "layout.md",
     "single-node-to-cluster.md",
     "update.md",
     "lost-credentials.md",

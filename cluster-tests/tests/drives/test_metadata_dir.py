@@ -112,8 +112,12 @@ def test_cluster_state_is_restored_and_recovered_in_the_metadata_directory():
 
 
 @pytest.mark.slow
-def test_node_with_an_emptied_directory_is_rebuilt_by_its_peers():
+@pytest.mark.parametrize("width", ["6", "3"])
+def test_node_with_an_emptied_directory_is_rebuilt_by_its_peers(width):
+    """With a width of 3, the node loses more drives than the parity, and needs the layout of its peers."""
     with Lab(3, 2) as lab:
+        for node in lab.nodes:
+            node.variables["MINIO_ERASURE_SET_DRIVE_COUNT"] = width
         directories = use_metadata_dirs(lab)
         emptied, second, third = lab.start().nodes
         stored = fill(second, 20)

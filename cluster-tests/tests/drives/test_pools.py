@@ -188,9 +188,7 @@ def test_pool_is_decommissioned_under_load():
         stored["parts"] = part
         assert_bucket_contents(s3, bucket, stored, "during the relocation")
         wait_for_relocation(server)
-        assert_equal(
-            "empty" in decommission(server, "status").splitlines()[0], True, "the pool is empty after the decommission"
-        )
+        wait_until("the pool is empty", lambda: "empty" in decommission(server, "status").splitlines()[0])
         wait_healed(server)
         server.stop()
         run_census(server, server.drives[4:])

@@ -169,7 +169,7 @@ def fingerprint(*directories):
 
 
 @pytest.mark.smoke
-@pytest.mark.parametrize("name", ["level-8"])
+@pytest.mark.parametrize("name", ["level-9"])
 def test_archived_drives_are_readable_and_healable(name):
     server, secure = create_servers()
     extract(name, server.home)
@@ -195,7 +195,7 @@ def test_archived_drives_are_readable_and_healable(name):
         verify_cluster_state(server.start())
 
 
-@pytest.mark.parametrize("name", ["too-old", "too-old-unencrypted"])
+@pytest.mark.parametrize("name", ["level-8", "too-old", "too-old-unencrypted"])
 def test_too_old_drives_prevent_the_start_and_stay_unchanged(name):
     server = Server()
     extract(name, server.home)
@@ -208,7 +208,7 @@ def test_too_old_drives_prevent_the_start_and_stay_unchanged(name):
 def test_too_old_drive_among_new_ones_stays_offline_and_unchanged():
     with Server() as server:
         drive = server.drives[0]
-        extract("too-old", server.home / "old")
+        extract("level-8", server.home / "old")
         old = server.home / "old" / drive.name
         before = fingerprint(old)
         server.client().create_bucket(Bucket="objects")
@@ -222,8 +222,10 @@ def test_too_old_drive_among_new_ones_stays_offline_and_unchanged():
         assert_equal(fingerprint(drive), before)
 
 
-def test_too_old_state_directory_prevents_the_start_and_stays_unchanged(tmp_path):
-    (tmp_path / "deployment.json").write_text(json.dumps({"deployment": "dededede-dede-dede-dede-dededededede"}))
+@pytest.mark.parametrize("level", [{}, {"format_level": 8}])
+def test_too_old_state_directory_prevents_the_start_and_stays_unchanged(tmp_path, level):
+    record = {"deployment": "dededede-dede-dede-dede-dededededede", **level}
+    (tmp_path / "deployment.json").write_text(json.dumps(record))
     server = Server(variables={"SARSEN_STATE_DIR": str(tmp_path)})
     assert_start_fails(server, REMEDY, untouched=[tmp_path, *server.drives])
 
