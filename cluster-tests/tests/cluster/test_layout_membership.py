@@ -65,7 +65,8 @@ def test_node_joins_and_others_restart_with_old_or_widened_arguments():
         new.start()
         offline.arguments = new.arguments
         offline.start()
-        layout.wait_until_online(offline)
+        for node in (offline, first):
+            layout.wait_until_online(node)
         wait_for_voters(lab, *lab.nodes)
         layout.apply(first, "--force")
         assert all(drive["positions"] for drive in layout.wait_until_settled(first)["drives"])
