@@ -12,11 +12,13 @@ nameOverride: ""
 fullnameOverride: ""
 clusterDomain: cluster.local
 
-# The layout cannot be changed after the installation.
+# Of these three values, only `replicas` can change after the installation.
 # `distributed` runs `replicas` pods. `standalone` runs one.
 mode: distributed
 replicas: 4
 drivesPerNode: 1
+# To lower `replicas`, drain the last pods, then confirm by setting this to the same number.
+shrinkTo: 0
 
 # Set either both credentials, or the name of a Secret with the keys rootUser and rootPassword.
 rootUser: ""

@@ -94,7 +94,7 @@ pub enum NodeOp {
     TopLocks(usize),
     /// Checks that none of these keys is locked.
     ForceUnlock(BTreeSet<String>),
-    /// Shows or changes the layout of a pool.
+    /// Shows or changes the layout.
     Layout(LayoutOp),
     /// Describes the parity of stored versions.
     ParityStatus,
@@ -105,21 +105,17 @@ pub enum NodeOp {
         /// Whether only the effect is returned.
         dry_run: bool,
     },
-    /// Describes all pools.
+    /// Describes all drive groups, which MinIO's clients call pools.
     ListPools,
-    /// Describes one pool.
+    /// Describes one drive group.
     PoolStatus(String),
     /// Starts (`true`) or cancels (`false`) decommissioning.
     Decommission(String, bool),
-    /// States what abandoning a pool would lose. Only root may do this.
-    PreviewAbandon(String),
-    /// Gives up the objects of a lost pool. Only root may do this.
-    AbandonPool(String),
-    /// Starts or resumes rebalancing.
+    /// Applies a layout plan without edits.
     StartRebalance,
     /// Returns the progress of rebalancing.
     RebalanceStatus,
-    /// Pauses rebalancing.
+    /// Drops the remaining moves of such a plan.
     StopRebalance,
     /// Starts a rotation of the node CA. Only root may do this.
     RotateNodeCa {
@@ -175,7 +171,7 @@ impl NodeOp {
         if let Some(op) = DamageOp::parse(method, path, query)? {
             return Ok(Some(Self::Damage(op)));
         }
-        if let Some(op) = LayoutOp::parse(method, path, query)? {
+        if let Some(op) = LayoutOp::parse(method, path, query) {
             return Ok(Some(Self::Layout(op)));
         }
         Ok(Some(match (method.as_str(), path) {
@@ -212,8 +208,6 @@ impl NodeOp {
             ("GET", "pools/status") => Self::PoolStatus(pool()?),
             ("POST", "pools/decommission") => Self::Decommission(pool()?, true),
             ("POST", "pools/cancel") => Self::Decommission(pool()?, false),
-            ("GET", "pools/abandon") => Self::PreviewAbandon(pool()?),
-            ("POST", "pools/abandon") => Self::AbandonPool(pool()?),
             ("POST", "rebalance/start") => Self::StartRebalance,
             ("GET", "rebalance/status") => Self::RebalanceStatus,
             ("POST", "rebalance/stop") => Self::StopRebalance,
@@ -251,12 +245,10 @@ impl NodeOp {
             },
             Self::TopLocks(_) => &[Action::TopLocksInfo],
             Self::ForceUnlock(_) => &[Action::ForceUnlock],
-            Self::Layout(LayoutOp::Status(_)) => &[Action::ServerInfo, Action::Decommission],
+            Self::Layout(LayoutOp::Status) => &[Action::ServerInfo, Action::Decommission],
             Self::Layout(_) => &[Action::Decommission],
             Self::ListPools | Self::PoolStatus(_) => &[Action::ServerInfo, Action::Decommission],
-            Self::Decommission(..) | Self::PreviewAbandon(_) | Self::AbandonPool(_) => {
-                &[Action::Decommission]
-            }
+            Self::Decommission(..) => &[Action::Decommission],
             Self::StartRebalance | Self::RebalanceStatus | Self::StopRebalance => {
                 &[Action::Rebalance]
             }

@@ -105,10 +105,6 @@ pub fn map_propose_error(error: &ProposeError) -> S3Error {
         CommandError::BucketExists => ErrorCode::BucketAlreadyOwnedByYou,
         CommandError::NoSuchBucket => ErrorCode::NoSuchBucket,
         CommandError::BucketDeleting => ErrorCode::OperationAborted,
-        CommandError::NoOtherPool => {
-            let message = "The pool does not exist, or no other pool can take its objects.";
-            return S3Error::new(ErrorCode::XMinioAdminInvalidArgument, message);
-        }
         CommandError::ObjectLockNeedsVersioning
         | CommandError::ReplicationNeedsVersioning
         | CommandError::TooManyRemoteTargets => {

@@ -347,6 +347,9 @@ impl State {
         name: &str,
         created_ms: u64,
     ) -> Result<(), CommandError> {
+        if !BucketId::RANGE.contains(&id) {
+            return Err(CommandError::InvalidBucketId);
+        }
         if self.buckets.contains_key(name) {
             return Err(CommandError::BucketExists);
         }
@@ -484,6 +487,14 @@ mod tests {
         close(&mut state, 13);
         state.finish_bucket_deletion("abc", 5, true, 10).unwrap();
         assert!(state.buckets.is_empty());
+    }
+
+    #[test]
+    fn bucket_id_outside_the_range_is_rejected() {
+        for id in [0, 1 << 56 | 5, u64::MAX] {
+            let result = State::default().apply(5, &create("abc", id));
+            assert_eq!(result, Err(CommandError::InvalidBucketId));
+        }
     }
 
     #[test]

@@ -1,6 +1,6 @@
 //! The commands that change the cluster state.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use admin_types::tenants::{RateLimit, Scope};
 use auth::SessionKey;
@@ -21,7 +21,6 @@ use crate::keys::KeysChange;
 use crate::limits::{Limits, Principal};
 use crate::node_ca::NodeCa;
 use crate::nodes::RegistryUpdate;
-use crate::pools::RelocationStats;
 use crate::settings::SettingsChange;
 use crate::setup::SetupProgress;
 use crate::sites::SiteChange;
@@ -37,20 +36,20 @@ pub enum Command {
     Bootstrap {
         /// The deployment's id, in UUID form.
         deployment: String,
-        /// Every drive of every set.
+        /// All drives.
         drives: Vec<PositionedDrive>,
-        /// The owning pool of each slot. Empty if there is only one pool.
-        slot_owners: Vec<u16>,
-        /// The layout of each pool.
-        layouts: BTreeMap<u16, Layout>,
+        /// The first layout.
+        layout: Box<Layout>,
     },
-    /// Changes the pools or the ownership of slots.
-    Pools(PoolChange),
-    /// Changes the drives of a pool, or the rows of its slots.
-    Layout {
-        /// The pool.
-        pool: u16,
-        /// The change.
+    /// Changes the roles of drives, or the rows of slots.
+    Layout(LayoutChange),
+    /// Replaces the registry.
+    SetRegistry(RegistryUpdate),
+    /// Changes both the registry and the layout, or neither.
+    ChangeDrives {
+        /// The new registry.
+        registry: RegistryUpdate,
+        /// The change of the layout.
         change: LayoutChange,
     },
     /// Leases all slots to one process.
@@ -281,8 +280,9 @@ impl Command {
             | Self::ForBucket { command, .. } => command.innermost(),
             Self::AtFormatLevel(encoded) => encoded.command().map_or(self, Self::innermost),
             Self::Bootstrap { .. }
-            | Self::Pools(_)
-            | Self::Layout { .. }
+            | Self::SetRegistry(_)
+            | Self::ChangeDrives { .. }
+            | Self::Layout(_)
             | Self::GrantAllSlots { .. }
             | Self::GrantLeases { .. }
             | Self::AdmitDrive { .. }
@@ -378,80 +378,6 @@ impl Command {
         let fits = serde_json::to_vec(self).is_ok_and(|text| text.len() <= MESSAGE_LEN_MAX);
         fits.then_some(()).ok_or(CommandError::Full)
     }
-}
-
-/// A change to the pools or to the ownership of slots. Variants are only ever added.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub enum PoolChange {
-    /// Adds pools. They have no data to rebuild, so their drives count toward quorum at once. They
-    /// receive slots in the next rebalance.
-    Expand {
-        /// All drives of the new pools.
-        drives: Vec<PositionedDrive>,
-        /// Whether the pools may already hold objects, because the state was restored from a backup
-        /// that predates them.
-        used: bool,
-        /// The layout of each new pool.
-        layouts: BTreeMap<u16, Layout>,
-    },
-    /// Starts or cancels the decommissioning of a pool, and requests a rebalance.
-    Drain {
-        /// The pool.
-        pool: u16,
-        /// `true` to start, `false` to cancel.
-        drain: bool,
-        /// The proposer's time in Unix milliseconds. Informational only.
-        now_ms: u64,
-    },
-    /// Requests that slots are reassigned according to the space of the pools.
-    Rebalance,
-    /// Pauses relocation until the next expansion, drain or rebalance request.
-    Stop,
-    /// Records the nodes and drives with which all nodes were started. Decommissioned pools that
-    /// are omitted are removed; if one is configured again, it is added as a new pool.
-    SetRegistry {
-        /// The new registry.
-        registry: RegistryUpdate,
-        /// The configured pools.
-        pools: BTreeSet<u16>,
-    },
-    /// Adds or removes drives in both the registry and a layout, or in neither.
-    ChangeDrives {
-        /// The new registry.
-        registry: RegistryUpdate,
-        /// The pool of the drives.
-        pool: u16,
-        /// The change of its layout.
-        change: LayoutChange,
-    },
-    /// Assigns slots to other pools and starts relocating their keys. The lease of each slot gets a
-    /// new epoch.
-    StartRelocation {
-        /// Pairs of slot and destination pool.
-        slots: Vec<(u16, u16)>,
-        /// Whether these assignments complete the rebalance.
-        balanced: bool,
-    },
-    /// Finishes the relocation of slots whose leaseholders found no keys left in the source pool.
-    FinishRelocation {
-        /// Pairs of slot and the lease epoch under which it was checked. Outdated epochs are
-        /// ignored.
-        slots: Vec<(u16, u64)>,
-    },
-    /// Gives up all objects of a lost pool, and reassigns its slots without moving anything.
-    Abandon {
-        /// The lost pool.
-        pool: u16,
-        /// The pools that take over its slots in turn.
-        successors: Vec<u16>,
-    },
-    /// A node reports what it moved out of a pool since its last report.
-    Progress {
-        /// The source pool.
-        pool: u16,
-        /// The amounts, and the period that they cover.
-        moved: RelocationStats,
-    },
 }
 
 /// The slots that are leased to one process.

@@ -13,6 +13,9 @@ pub enum CommandError {
     /// There is a bucket of that name.
     #[error("the bucket exists")]
     BucketExists,
+    /// The ID of a new bucket is not in [`types::BucketId::RANGE`].
+    #[error("the bucket ID is out of range")]
+    InvalidBucketId,
     /// No bucket has this name, or its ID differs.
     #[error("no such bucket")]
     NoSuchBucket,
@@ -32,20 +35,9 @@ pub enum CommandError {
     /// The bucket has the maximum number of remote targets.
     #[error("A bucket can have at most 16 remote targets. Remove unused ones first.")]
     TooManyRemoteTargets,
-    /// The pool already exists.
-    #[error("the pool exists")]
-    PoolExists,
-    /// The pool does not exist, or no other pool can take over its slots.
-    #[error("no such pool, or no other pool can take over its data")]
-    NoOtherPool,
     /// A change of a layout is not valid.
     #[error(transparent)]
     Layout(#[from] layout::LayoutError),
-    /// The pool's objects were given up, and its drives may still hold outdated ones.
-    #[error(
-        "the pool was abandoned: remove it from the drive list, and erase its drives before you add them again"
-    )]
-    PoolAbandoned,
     /// The position is assigned to another drive, or the drive to another position.
     #[error("the drive or its position is already assigned differently")]
     PositionConflict,

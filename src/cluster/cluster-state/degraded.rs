@@ -96,7 +96,7 @@ async fn read_local_image(
     let records =
         read_only_records(&config.drives, cipher, config.recorded_position().sequence).await?;
     let installation = Installation::read(&records)?;
-    if config.has_removed_drives || installation.is_rejoining || !installation.has_log {
+    if installation.is_rejoining || !installation.has_log {
         return Err(Error::TooFewDrives);
     }
     let member = installation

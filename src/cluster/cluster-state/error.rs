@@ -10,9 +10,9 @@ pub enum Error {
     /// Too few local drives respond or hold an intact copy.
     #[error("the cluster state needs a majority of this node's drives, but too few are available")]
     TooFewDrives,
-    /// Two pools of this node each changed the cluster state while the other was offline.
+    /// The two drives of this node each changed the cluster state while the other was offline.
     #[error(
-        "pools hold diverged copies of the cluster state, because each was used without the other: see \"Lost pool\" in the manual"
+        "the two drives of this node hold diverged copies of the cluster state, because each was used without the other; detach the outdated one"
     )]
     Diverged,
     /// The state directory shows that this node has stored newer records than its drives hold.

@@ -10,7 +10,7 @@ use openraft::EntryPayload;
 use serde::{Deserialize, Deserializer, Serialize, de};
 use types::Epoch;
 
-use crate::command::{Command, PoolChange};
+use crate::command::Command;
 use crate::command_error::CommandError;
 use crate::error::ProposeError;
 use crate::handle::ClusterState;
@@ -69,18 +69,8 @@ impl Command {
             | Self::ForBucket { command, .. } => command.required_level(),
             Self::Identity { change, .. } => change.required_level(),
             Self::SetBucketSetting { setting, .. } => setting.required_level(),
-            Self::Pools(
-                PoolChange::Expand { .. }
-                | PoolChange::Drain { .. }
-                | PoolChange::Rebalance
-                | PoolChange::Stop
-                | PoolChange::SetRegistry { .. }
-                | PoolChange::ChangeDrives { .. }
-                | PoolChange::StartRelocation { .. }
-                | PoolChange::FinishRelocation { .. }
-                | PoolChange::Abandon { .. }
-                | PoolChange::Progress { .. },
-            )
+            Self::SetRegistry(_)
+            | Self::ChangeDrives { .. }
             | Self::Keys(
                 KeysChange::Rotated(..)
                 | KeysChange::Start(..)

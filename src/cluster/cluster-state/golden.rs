@@ -98,7 +98,7 @@ async fn assert_drive_yields_image(records: BTreeMap<String, Vec<u8>>) {
         key: key.into(),
         value: Some(value.into()),
     };
-    let drive: Arc<dyn Drive> = Arc::new(MemoryDrive::at(0, 0));
+    let drive: Arc<dyn Drive> = Arc::new(MemoryDrive::at(0));
     let writes = records.into_iter().map(write).collect();
     drive.meta_write(writes).await.unwrap();
     let local = LocalRaftState::read(vec![drive], &secret()).await.unwrap();
@@ -156,26 +156,51 @@ fn bucket_settings_apply_without_losing_a_field() {
     assert_preserves(&state.buckets["site"], site);
 }
 
-#[test]
-fn layout_commands_yield_the_layout_that_a_restored_state_adopts() {
-    let state = apply_commands(1000, include_str!("golden/level-9/layouts.jsonl"));
-    let change = LayoutChange::Adopt(Box::new(Layout::clone(&state.layouts[&0])));
-    let command = crate::Command::Layout { pool: 0, change };
-    let golden = include_str!("golden/level-9/layout-adoption.jsonl");
+/// Asserts that `commands` yield the layout that the command `golden` makes a restored state adopt.
+fn assert_yields_layout(commands: &str, golden: &str) {
+    let state = apply_commands(1000, commands);
+    let change = LayoutChange::Adopt(Box::new(Layout::clone(&state.layout)));
+    let command = crate::Command::Layout(change);
     assert_preserves(&command, golden);
     assert_eq!(command, parse(golden));
 
     let mut restored = parse::<StateImage>(IMAGE).state;
     restored.generation = 1;
     assert_eq!(restored.apply(1, &command), Ok(()));
-    assert_eq!(restored.layouts[&0].drives, state.layouts[&0].drives);
+    assert_eq!(restored.layout.drives, state.layout.drives);
+}
+
+#[test]
+fn change_of_width_yields_the_layout_that_a_restored_state_adopts() {
+    assert_yields_layout(
+        include_str!("golden/level-9/width.jsonl"),
+        include_str!("golden/level-9/width-adoption.jsonl"),
+    );
+}
+
+#[test]
+fn layout_commands_yield_the_layout_that_a_restored_state_adopts() {
+    assert_yields_layout(
+        include_str!("golden/level-9/layouts.jsonl"),
+        include_str!("golden/level-9/layout-adoption.jsonl"),
+    );
     // The files omit the default role.
     assert_preserves(&DriveRole::default(), r#""Active""#);
 }
 
 #[test]
 fn layout_errors_keep_their_names() {
-    for name in ["Conflict", "Malformed", "Unconfirmed", "InUse", "NoQuorum"] {
+    for name in [
+        "Conflict",
+        "Malformed",
+        "Unconfirmed",
+        "InUse",
+        "NoQuorum",
+        "WidthChanging",
+        "Arriving",
+        "Irreversible",
+        "NoNamespace",
+    ] {
         parse::<crate::CommandError>(&format!(r#"{{"Layout":"{name}"}}"#));
     }
 }
@@ -252,7 +277,7 @@ fn ldap_commands_apply_without_losing_a_field() {
 fn leveled_commands_apply_without_losing_a_field() {
     let state = apply_commands(4000, include_str!("golden/level-9/bucket-id.jsonl"));
     let bucket = &state.buckets["random"];
-    assert_eq!(bucket.id().as_u64(), 18_000_000_000_000_000_001);
+    assert_eq!(bucket.id().as_u64(), 72_000_000_000_000_001);
     assert!(bucket.object_lock.is_some());
     assert_eq!(
         bucket.created_epoch(),
@@ -314,7 +339,7 @@ async fn write_derived_files() {
         encode_backup(&cipher, image.index(), &image.state).unwrap(),
     );
 
-    let drive: Arc<dyn Drive> = Arc::new(MemoryDrive::at(0, 0));
+    let drive: Arc<dyn Drive> = Arc::new(MemoryDrive::at(0));
     let (mirror, records) = Mirror::open(vec![Arc::clone(&drive)], cipher)
         .await
         .unwrap();

@@ -66,13 +66,11 @@ const REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 /// Delay before a failed operation is retried.
 pub(crate) const RETRY_DELAY: Duration = Duration::from_millis(50);
 
-/// The address and pools of a cluster node.
+/// The address of a cluster node.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct NodeConfig {
     /// Its host and port.
     pub address: String,
-    /// The pools in which it has drives.
-    pub pools: BTreeSet<u16>,
 }
 
 /// Configuration for [`ClusterState::open`].
@@ -80,11 +78,6 @@ pub struct NodeConfig {
 pub struct ClusterStateConfig {
     /// The local drives, over which the Raft log and snapshot are mirrored.
     pub drives: Vec<Arc<dyn Drive>>,
-    /// The drives in `drives` that are new to this node and hold no Raft records yet.
-    pub added_drives: BTreeSet<DriveId>,
-    /// Whether drives were removed from this node. They may hold newer records, so the node
-    /// discards its copy and fetches the state from its peers.
-    pub has_removed_drives: bool,
     /// Whether the deployment is known to have had a Raft group. If so, this node never takes part
     /// in bootstrapping a new one.
     pub was_bootstrapped: bool,
@@ -113,8 +106,6 @@ impl ClusterStateConfig {
     pub fn single_node(drives: Vec<Arc<dyn Drive>>, secret: ClusterSecret, node: u64) -> Self {
         Self {
             drives,
-            added_drives: BTreeSet::new(),
-            has_removed_drives: false,
             was_bootstrapped: false,
             secret,
             node,
@@ -136,10 +127,10 @@ impl ClusterStateConfig {
     }
 
     fn peer_fallback(&self) -> PeerFallback {
-        match (self.nodes.len() <= 1, self.has_removed_drives) {
-            (true, _) => PeerFallback::None,
-            (false, false) => PeerFallback::Available,
-            (false, true) => PeerFallback::Required,
+        if self.nodes.len() <= 1 {
+            PeerFallback::None
+        } else {
+            PeerFallback::Available
         }
     }
 }
@@ -214,8 +205,7 @@ impl ClusterState {
         let drives = config.drives.clone();
         let fallback = config.peer_fallback();
         let recorded = config.recorded_position().sequence;
-        let mut copies =
-            MirrorScan::read(drives, &config.added_drives, cipher, fallback, recorded).await?;
+        let mut copies = MirrorScan::read(drives, cipher, fallback, recorded).await?;
         // With two nodes, every election involves the other one, which has all committed entries.
         if config.nodes.len() > 2 {
             copies.discard_if_unproven();
@@ -240,7 +230,6 @@ impl ClusterState {
         let installation = Installation::read(&records)?;
         let has_seen_cluster = installation.has_seen_cluster
             || config.was_bootstrapped
-            || config.has_removed_drives
             || config.recorded_position().applied_index > 0;
         let len = decoded_len(&mirror, &records);
         let position = mirror.position.clone();
@@ -452,8 +441,7 @@ impl ClusterState {
             let created_ms = self.now().as_millis();
             let random =
                 getrandom::u64().map_err(|error| ProposeError::Unavailable(error.to_string()))?;
-            // 0 stands for no bucket, and ranges of IDs need an exclusive end.
-            let id = random.clamp(1, u64::MAX - 1);
+            let id = BucketId::from_random(random).as_u64();
             let command = Command::CreateBucket {
                 name,
                 id,
@@ -601,9 +589,9 @@ impl ClusterState {
 
     /// Waits up to `PEER_APPLY_TIMEOUT` for every live peer to apply the entry at `index`.
     async fn wait_applied_on_peers(&self, index: u64) {
-        // Nodes of a pending pool serve no clients, and may not have joined the Raft group yet.
-        let is_active_peer = |node: &u64| *node != self.node && self.is_in_active_pool(*node);
-        let peers = (self.live_nodes)().into_iter().filter(is_active_peer);
+        let peers = (self.live_nodes)()
+            .into_iter()
+            .filter(|node| *node != self.node);
         let time_limit = self.scaled(PEER_APPLY_TIMEOUT);
         let waits = peers.map(|node| async move {
             let wait = async {
@@ -638,19 +626,15 @@ impl ClusterState {
         &self.address
     }
 
-    /// Returns the IDs and addresses of the other nodes of all active pools, including offline
-    /// nodes but not removed or [absent](Self::is_absent) ones.
+    /// Returns the IDs and addresses of the other nodes, including offline nodes but not removed or
+    /// [absent](Self::is_absent) ones.
     pub fn peers(&self) -> Vec<(u64, String)> {
         let nodes = self.nodes();
         let nodes = nodes
             .iter()
             .map(|(node, member)| (*node, member.address.clone()));
-        let is_active_peer = |node| {
-            node != self.node
-                && !self.is_removed(node)
-                && !self.is_absent(node)
-                && self.is_in_active_pool(node)
-        };
+        let is_active_peer =
+            |node| node != self.node && !self.is_removed(node) && !self.is_absent(node);
         nodes.filter(|(node, _)| is_active_peer(*node)).collect()
     }
 
@@ -854,12 +838,12 @@ impl ClusterState {
         Box::pin(async move { self.machine.repair_copies().await })
     }
 
-    /// Excludes failed pools from this node's copy, and updates the copy in pools that returned.
-    pub fn refresh_pools(&self) -> BoxFuture<'_, Result<(), Error>> {
-        Box::pin(self.machine.refresh_pools())
+    /// On a node with two drives, stops using a failed one, or updates the copy on one that returned.
+    pub fn refresh_mirror(&self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(self.machine.refresh_mirror())
     }
 
-    /// Moves this node's copy to `drives`, durably. `pools` are those in which it has any drive.
+    /// Moves this node's copy to `drives`, durably.
     ///
     /// # Errors
     ///
@@ -867,9 +851,8 @@ impl ClusterState {
     pub fn set_mirror_drives(
         &self,
         drives: Vec<Arc<dyn Drive>>,
-        pools: BTreeSet<u16>,
     ) -> BoxFuture<'_, Result<(), Error>> {
-        Box::pin(self.machine.set_mirror_drives(drives, pools))
+        Box::pin(self.machine.set_mirror_drives(drives))
     }
 
     /// Stops Raft and the background tasks.

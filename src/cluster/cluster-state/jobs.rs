@@ -15,7 +15,7 @@ pub struct Jobs {
     /// The positions of unfinished passes: at most one per kind of job and erasure set. Names and
     /// values are opaque to this crate.
     pub checkpoints: BTreeMap<String, String>,
-    /// The parity of stored versions, by pool.
+    /// The parity of stored versions, by namespace.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub parity: BTreeMap<u16, StoredParity>,
 }
@@ -25,7 +25,7 @@ pub struct Jobs {
 pub enum JobsChange {
     /// Changes a control.
     Control(ControlChange),
-    /// Changes the stored parity of a pool.
+    /// Changes the stored parity of a namespace.
     Parity(u16, ParityChange),
     /// Replaces a checkpoint.
     Checkpoint {
@@ -44,9 +44,9 @@ impl Jobs {
     pub(crate) fn apply(&mut self, change: &JobsChange, generation: u16) {
         match change {
             JobsChange::Control(change) => self.controls.apply(*change),
-            JobsChange::Parity(pool, change) => self
+            JobsChange::Parity(namespace, change) => self
                 .parity
-                .entry(*pool)
+                .entry(*namespace)
                 .or_default()
                 .apply(*change, generation),
             JobsChange::Checkpoint { name, value } => {

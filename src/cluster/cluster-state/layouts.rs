@@ -1,68 +1,55 @@
-//! Connects the layouts of the pools to the drive assignments (decision 0103).
+//! Connects the layout to the drive assignments and the leases (decisions 0103 and 0106).
 
-use std::collections::BTreeMap;
-
-use layout::{Admission, Context, Layout, LayoutChange, LayoutError};
-use types::Epoch;
+use layout::{Admission, Context, Layout, LayoutChange};
+use types::{Epoch, Slot};
 
 use crate::command_error::CommandError;
 use crate::state::{DriveAssignment, State};
 
 impl State {
-    /// Returns the admission of each drive in a pool's layout. A drive that has never been
-    /// admitted does not vote.
-    pub fn admissions(&self, pool: u16) -> Vec<Admission> {
-        let Some(layout) = self.layouts.get(&pool) else {
-            return Vec::new();
-        };
+    /// Returns the admission of each drive. A drive that has never been admitted does not vote.
+    pub fn admissions(&self) -> Vec<Admission> {
         let admission = |drive| {
-            let (set, index) = layout.address_of(drive);
-            let assigned = self.assignments.get(&(pool, set, index));
+            let assigned = self.assignments.get(&drive);
             assigned.map_or_else(Admission::default, |assigned| Admission {
                 epoch: assigned.admitted_epoch,
                 in_quorum: assigned.in_quorum,
             })
         };
-        (0..).take(layout.drives.len()).map(admission).collect()
-    }
-
-    pub(crate) fn insert_layouts(&mut self, layouts: &BTreeMap<u16, Layout>, revision: Epoch) {
-        for (pool, layout) in layouts {
-            let layout = Layout {
-                revision: revision.as_u64(),
-                ..layout.clone()
-            };
-            self.layouts.insert(*pool, layout.into());
-        }
+        (0..)
+            .take(self.layout.drives.len())
+            .map(admission)
+            .collect()
     }
 
     pub(crate) fn change_layout(
         &mut self,
         epoch: Epoch,
-        pool: u16,
         change: &LayoutChange,
     ) -> Result<(), CommandError> {
-        let admissions = &self.admissions(pool);
-        let layout = self
-            .layouts
-            .get_mut(&pool)
-            .ok_or(LayoutError::Malformed)?
-            .make_mut();
-        layout.apply(change, &Context { epoch, admissions })?;
-        if matches!(change, LayoutChange::Adopt(_)) {
+        let context = Context {
+            epoch,
+            admissions: &self.admissions(),
+            grants: &Vec::from_iter(self.leases.iter().map(|lease| lease.epoch().as_u64())),
+        };
+        let namespaces = |layout: &Layout| (layout.namespace, layout.owning_namespace());
+        let before = namespaces(&self.layout);
+        self.layout.make_mut().apply(change, &context)?;
+        let is_adopted = matches!(change, LayoutChange::Adopt(_));
+        if is_adopted {
             // As after any restore, each drive records for itself whether it counts toward quorum.
-            let counts = (0..).zip(layout.position_counts());
-            for (drive, _) in counts.filter(|(_, count)| *count > 0) {
-                let (set, index) = layout.address_of(drive);
-                self.assignments
-                    .entry((pool, set, index))
-                    .or_insert(DriveAssignment {
-                        drive: String::new(),
-                        admitted_epoch: 0,
-                        in_quorum: true,
-                        accept_stale: false,
-                    });
+            for drive in self.layout.holders() {
+                self.assignments.entry(drive).or_insert(DriveAssignment {
+                    drive: String::new(),
+                    admitted_epoch: 0,
+                    in_quorum: true,
+                    accept_stale: false,
+                });
             }
+        }
+        // No lease spans a change in where its keys may be (decision 0010).
+        if is_adopted || namespaces(&self.layout) != before {
+            self.renew_leases(epoch, &Vec::from_iter(0..Slot::COUNT));
         }
         Ok(())
     }

@@ -68,7 +68,6 @@ mod node_ca;
 mod nodes;
 mod parity;
 mod policy_text;
-mod pools;
 mod probe;
 mod proxy;
 mod raft;
@@ -96,7 +95,7 @@ pub use buckets::{Bucket, BucketSetting, Encryption, Versioning};
 pub use built_in_keys::{KeyMaterial, KeyVersions};
 pub use bulk_jobs::{BulkChange, BulkJob, BulkJobs, JobCaller};
 pub use clock::{CLOCK_SKEW_MAX, ClusterTime, WallClock, system_clock};
-pub use command::{Command, LeaseGrant, PoolChange};
+pub use command::{Command, LeaseGrant};
 pub use command_error::CommandError;
 pub use credential::{Credential, MINIO_DEFAULT_CREDENTIAL, weak_password_warning};
 pub use drive::{FormatLevel, TooNew};
@@ -114,14 +113,11 @@ pub use keys::{
     KeyRotateSpec, KeysChange, MasterKeyState, RewrapJob, RewrapJobState, RewrapProgress,
 };
 pub use limits::{ANONYMOUS_PRINCIPAL, Limit, LimitExceeded, Limits, Principal, ROOT_PRINCIPAL};
-pub use mirror::{
-    MirrorMembers, PositionStore, RaftPosition, can_read_records, without_failed_pools,
-};
+pub use mirror::{MirrorMembers, PositionStore, RaftPosition, can_read_records};
 pub use node_ca::{CaPhase, CaVersion, NodeCa};
 pub use nodes::RegistryUpdate;
 pub use parity::{ParityChange, StoredParity};
 pub use policy_text::PolicyText;
-pub use pools::{Pools, RelocationStats, Transfer};
 pub use raft::SnapshotStats;
 pub use record_cipher::StateCipher;
 pub use recovery::{LocalRaftState, RecoveryCheckError, query_raft_status};

@@ -5,8 +5,8 @@
 
 mod catch_up;
 mod chunks;
-mod exclusion;
 mod members;
+mod pair;
 mod position;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +19,6 @@ use bytes::Bytes;
 pub(crate) use catch_up::{into_batches, repair_drives};
 pub(crate) use chunks::{SNAPSHOT, write_snapshot};
 use drive::{Drive, MetaWrite, Status};
-pub use exclusion::without_failed_pools;
 use futures_util::future::{BoxFuture, join_all};
 use futures_util::stream::{FuturesUnordered, StreamExt};
 pub use members::MirrorMembers;
@@ -27,13 +26,12 @@ pub(crate) use position::PositionRecorder;
 pub use position::{PositionStore, RaftPosition};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout};
-use types::DriveId;
 
 use crate::error::Error;
 use crate::mirror::catch_up::{INCOMPLETE_KEY, Update, is_incomplete, update_drive};
 use crate::mirror::chunks::ChunkSet;
-use crate::mirror::exclusion::{Exclusions, GroupReplies, HISTORY_RECORD};
 use crate::mirror::members::{MEMBERS_RECORD, StoredMembers};
+use crate::mirror::pair::{HISTORY_RECORD, Pair};
 use crate::raft::check_record;
 use crate::record_cipher::StateCipher;
 
@@ -128,7 +126,7 @@ pub(crate) async fn read_only_records(
 ) -> Result<Records, Error> {
     let drives = &mut drives.to_vec();
     let stored = StoredMembers::load(drives, cipher).await;
-    Exclusions::load(drives, cipher, &mut PeerFallback::None).await?;
+    Pair::load(drives, cipher, &mut PeerFallback::None).await?;
     let copies = DriveCopies::read(drives, cipher, drives.len().div_ceil(2)).await?;
     if !copies.has_read_quorum(drives, stored.missing) {
         return Err(Error::TooFewDrives);
@@ -146,7 +144,7 @@ pub(crate) async fn read_only_records(
 /// A key-value store that is replicated over the local drives.
 pub(crate) struct Mirror {
     members: MirrorMembers,
-    exclusions: Exclusions,
+    pair: Pair,
     drives: Vec<Arc<dyn Drive>>,
     cipher: StateCipher,
     sequence: u64,
@@ -334,9 +332,8 @@ fn raft_records(newest: &NewestRecords) -> Records {
 /// The result of reading a node's drives, before anything is written to them.
 pub(crate) struct MirrorScan {
     stored: StoredMembers,
-    exclusions: Exclusions,
+    pair: Pair,
     drives: Vec<Arc<dyn Drive>>,
-    added: Vec<Arc<dyn Drive>>,
     cipher: StateCipher,
     copies: DriveCopies,
     chunks: Option<ChunkSet>,
@@ -351,22 +348,15 @@ pub(crate) struct MirrorScan {
 impl MirrorScan {
     /// Reads all copies. `fallback` decides what happens if too few drives are intact, or if they
     /// have not reached the `recorded` sequence number.
-    ///
-    /// The `added` drives are still empty, so they do not count toward the read quorum. They
-    /// receive copies when the mirror is opened.
     pub(crate) async fn read(
-        drives: Vec<Arc<dyn Drive>>,
-        added: &BTreeSet<DriveId>,
+        mut drives: Vec<Arc<dyn Drive>>,
         cipher: StateCipher,
         mut fallback: PeerFallback,
         recorded: u64,
     ) -> Result<Self, Error> {
-        let is_added = |drive: &Arc<dyn Drive>| added.contains(&drive.identity().drive);
-        let (added, mut drives): (Vec<_>, Vec<_>) = drives.into_iter().partition(is_added);
-        let mut stored = StoredMembers::load(&mut drives, &cipher).await;
-        stored.members.include_pools_of(&added);
-        let exclusions = Exclusions::load(&mut drives, &cipher, &mut fallback).await?;
-        let copies = DriveCopies::read(&drives, &cipher, exclusions.quorum(drives.len())).await?;
+        let stored = StoredMembers::load(&mut drives, &cipher).await;
+        let pair = Pair::load(&mut drives, &cipher, &mut fallback).await?;
+        let copies = DriveCopies::read(&drives, &cipher, drives.len() / 2 + 1).await?;
         let mut is_intact = copies.has_read_quorum(&drives, stored.missing);
         if is_intact && copies.sequence() < recorded {
             if fallback == PeerFallback::None {
@@ -392,10 +382,9 @@ impl MirrorScan {
             }
         }
         Ok(Self {
-            exclusions,
+            pair,
             stored,
             drives,
-            added,
             cipher,
             copies,
             chunks,
@@ -407,7 +396,7 @@ impl MirrorScan {
 
     /// Discards a copy that is on one of two drives, if no position proves it to be the newer one.
     pub(crate) fn discard_if_unproven(&mut self) {
-        if self.recorded == 0 && self.exclusions.relies_on_position() {
+        if self.recorded == 0 && self.pair.excluded.is_some() {
             self.is_intact = false;
             self.must_discard = true;
             self.chunks = None;
@@ -425,15 +414,15 @@ impl MirrorScan {
 
     /// Opens the mirror, and repairs stale or corrupt copies.
     pub(crate) async fn open(self) -> Result<(Mirror, Records), Error> {
-        let mut drives = self.drives;
+        let drives = self.drives;
         let mut copies = self.copies;
         let sequence = copies
             .sequence()
             .max(self.recorded)
             .max(self.stored.sequence)
             + SEQUENCE_GAP;
-        // Keep the lineage of an intact copy even if it is discarded. The drives of a removed pool
-        // may be configured again and form a majority, which would outvote a new lineage.
+        // Keep the lineage of an intact copy even if it is discarded. Absent drives may return and
+        // form a majority, which would outvote a new lineage.
         let lineage = match copies.newest.get(&record_key(LINEAGE_RECORD)) {
             Some((_, lineage)) if self.is_intact => lineage.clone(),
             Some(_) | None => copies.new_lineage(&drives, sequence),
@@ -445,13 +434,11 @@ impl MirrorScan {
             copies.discard(&drives, &self.cipher).await?;
         }
         let chunks = self.chunks;
-        let mut exclusions = self.exclusions;
-        exclusions.needs_space = chunks.is_some();
-        copies.scans.extend(scan_all(&self.added, PREFIX).await);
-        drives.extend(self.added);
+        let mut pair = self.pair;
+        pair.needs_space = chunks.is_some();
         let mirror = Mirror {
             members: self.stored.members,
-            exclusions,
+            pair,
             drives,
             cipher: self.cipher,
             sequence,
@@ -479,7 +466,7 @@ impl Mirror {
     pub(crate) fn without_drives(cipher: StateCipher) -> Self {
         Self {
             members: MirrorMembers::default(),
-            exclusions: Exclusions::default(),
+            pair: Pair::default(),
             drives: Vec::new(),
             cipher,
             sequence: 0,
@@ -499,8 +486,7 @@ impl Mirror {
         drives: Vec<Arc<dyn Drive>>,
         cipher: StateCipher,
     ) -> Result<(Self, Records), Error> {
-        let scan =
-            MirrorScan::read(drives, &BTreeSet::new(), cipher, PeerFallback::None, 0).await?;
+        let scan = MirrorScan::read(drives, cipher, PeerFallback::None, 0).await?;
         scan.open().await
     }
 
@@ -522,8 +508,7 @@ impl Mirror {
             newest,
         };
         copies.discard(&drives, &cipher).await?;
-        let scan =
-            MirrorScan::read(drives, &BTreeSet::new(), cipher, PeerFallback::None, 0).await?;
+        let scan = MirrorScan::read(drives, cipher, PeerFallback::None, 0).await?;
         let (mirror, _) = MirrorScan { stored, ..scan }.open().await?;
         Ok(mirror)
     }
@@ -550,7 +535,7 @@ impl Mirror {
 
     /// Writes records, all or nothing on each drive. Durable on a majority on return.
     pub(crate) async fn write(&mut self, changes: &[RecordChange]) -> Result<(), Error> {
-        let history = self.update_exclusions().await?;
+        let history = self.update_pair().await;
         self.write_to(changes, history, &|_| true).await
     }
 
@@ -598,22 +583,13 @@ impl Mirror {
             let value = value.map(Bytes::from);
             writes.push(MetaWrite { key, value });
         }
-        let grouping = self.exclusions.grouping;
-        let replies = self.drives.iter().map(|drive| {
-            let group = grouping.group_of(drive);
-            let reply = if is_target(drive.as_ref()) {
-                drive.meta_write(writes.clone())
-            } else {
-                Box::pin(std::future::ready(Err(drive::Error::Missing)))
-            };
-            async move { (group, reply.await) }
-        });
-        let mut replies: FuturesUnordered<_> = replies.collect();
+        let targets = self.drives.iter().filter(|drive| is_target(drive.as_ref()));
+        let mut replies: FuturesUnordered<_> = targets
+            .map(|drive| drive.meta_write(writes.clone()))
+            .collect();
         let mut done = 0;
-        let mut groups = GroupReplies::new(grouping, &self.drives);
-        while done <= self.drives.len() / 2 || !groups.is_complete() {
-            let (group, reply) = replies.next().await.ok_or(Error::TooFewDrives)?;
-            groups.record(group, reply.is_ok());
+        while done <= self.drives.len() / 2 {
+            let reply = replies.next().await.ok_or(Error::TooFewDrives)?;
             done += usize::from(reply.is_ok());
         }
         for (write, change) in writes.iter().zip(changes) {
@@ -627,17 +603,13 @@ impl Mirror {
         if changes.iter().any(|change| change.content.is_some()) {
             self.position.advance(self.sequence);
         }
-        // A start with only the groups that lack this write must be refused.
-        let exclusions = &mut self.exclusions;
-        exclusions.is_position_due |=
-            groups.is_any_behind() || changes.iter().any(|change| change.name == HISTORY_RECORD);
-        if exclusions.is_position_due
-            && !self.position.flush().await
-            && exclusions.relies_on_position()
-        {
+        // A start with only the drives that lack this write must be refused.
+        let pair = &mut self.pair;
+        pair.is_position_due |= changes.iter().any(|change| change.name == HISTORY_RECORD);
+        if pair.is_position_due && !self.position.flush().await && pair.excluded.is_some() {
             return Err(Error::TooFewDrives);
         }
-        exclusions.is_position_due = false;
+        pair.is_position_due = false;
         let mut stragglers = Box::pin(async move { while replies.next().await.is_some() {} });
         if timeout(STRAGGLER_TIMEOUT, &mut stragglers).await.is_err() {
             // Finishing in the background is safe: each drive keeps its requests in order and
@@ -683,7 +655,7 @@ mod tests {
     /// Sequence numbers must keep increasing after the records are discarded.
     #[tokio::test]
     async fn returning_drive_does_not_restore_discarded_records() {
-        let memory_drive = |drive_index| Arc::new(MemoryDrive::at(0, drive_index));
+        let memory_drive = |drive_index| Arc::new(MemoryDrive::at(drive_index));
         let memory_drives: Vec<Arc<MemoryDrive>> = (0..4).map(memory_drive).collect();
         let cipher = StateCipher::new(&ClusterSecret::generate().unwrap());
         let open = async |fallback| {
@@ -691,11 +663,8 @@ mod tests {
                 .iter()
                 .map(|drive| Arc::clone(drive) as _)
                 .collect();
-            let none = BTreeSet::new();
             let cipher = cipher.clone();
-            let scan = MirrorScan::read(drives, &none, cipher, fallback, 0)
-                .await
-                .unwrap();
+            let scan = MirrorScan::read(drives, cipher, fallback, 0).await.unwrap();
             scan.open().await.unwrap()
         };
         let vote = |content: &str| {
@@ -742,14 +711,14 @@ mod tests {
             name: name.to_owned(),
             content: Some(content.into()),
         };
-        let mut memory_drives = [0, 1, 2].map(|drive_index| MemoryDrive::at(0, drive_index));
+        let mut memory_drives = [0, 1, 2].map(MemoryDrive::at);
         for _ in 0..3 {
             let old = [change("vote", "old"), change("committed", "old")];
             open(&memory_drives).await.0.write(&old).await.unwrap();
         }
         memory_drives[2].inject_fault(Fault::Offline);
-        memory_drives[0] = MemoryDrive::at(1, 0);
-        memory_drives[1] = MemoryDrive::at(1, 1);
+        memory_drives[0] = MemoryDrive::at(0);
+        memory_drives[1] = MemoryDrive::at(1);
         let new = [change("vote", "new")];
         open(&memory_drives).await.0.write(&new).await.unwrap();
         memory_drives[2].clear_fault(Fault::Offline);
@@ -764,9 +733,9 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn readded_pool_does_not_outvote_current_drives() {
+    async fn returning_majority_does_not_outvote_current_drives() {
         let cipher = StateCipher::new(&ClusterSecret::generate().unwrap());
-        let memory_drives = [0, 1, 2, 3, 4, 5].map(|drive_index| MemoryDrive::at(0, drive_index));
+        let memory_drives = [0, 1, 2, 3, 4, 5].map(MemoryDrive::at);
         let mut seen = Vec::new();
         for (count, fallback) in [
             (6, PeerFallback::Available),
@@ -776,8 +745,7 @@ mod tests {
             let drives = memory_drives[..count]
                 .iter()
                 .map(|drive| Arc::new(drive.clone()) as _);
-            let none = BTreeSet::new();
-            let scan = MirrorScan::read(drives.collect(), &none, cipher.clone(), fallback, 0).await;
+            let scan = MirrorScan::read(drives.collect(), cipher.clone(), fallback, 0).await;
             let (mut mirror, records) = scan.unwrap().open().await.unwrap();
             seen.push(records.get("vote").cloned());
             let name = "vote".to_owned();

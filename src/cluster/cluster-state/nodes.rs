@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use layout::{DriveRole, Labels, Layout, LayoutError};
+use layout::{DriveEntry, DriveRole, Labels, LayoutError};
 use serde::{Deserialize, Serialize};
 
 use crate::handle::{ClusterState, NodeConfig};
@@ -40,45 +40,31 @@ fn hash_registry(state: &State) -> String {
     blake3::hash(state.registry.as_bytes()).to_string()
 }
 
-/// A drive in the layout of its pool.
-struct NodeDrive<'a> {
-    pool: u16,
-    layout: &'a Layout,
-    number: u16,
-    role: DriveRole,
-    labels: &'a Labels,
-}
-
 impl State {
-    /// Whether this state was restored, and may predate drives that were added to a pool.
-    pub fn may_lack_drives(&self, pool: u16) -> bool {
-        self.layouts
-            .get(&pool)
-            .is_some_and(|layout| !layout.is_confirmed(self.generation))
+    /// Whether this state was restored, and may predate drives that were added.
+    pub fn may_lack_drives(&self) -> bool {
+        !self.layout.is_confirmed(self.generation)
     }
 
     /// Whether a node has a drive that stores objects, or may do so later.
     pub fn may_hold_leases(&self, node: u64) -> bool {
-        self.drives_of(node).any(|drive| {
-            drive.role != DriveRole::Witness
-                && !self.pools.is_decommissioned(drive.pool)
-                && !drive.layout.is_drained(drive.number)
+        self.drives_of(node).any(|(number, drive)| {
+            drive.role != DriveRole::Witness && !self.layout.is_drained(number)
         })
     }
 
     /// Whether all drives of a node are drained, or were registered but have never been online.
     pub fn is_node_unused(&self, node: u64) -> bool {
-        self.has_only(node, |drive| {
-            drive.layout.is_drained(drive.number) || self.is_unadmitted(drive)
+        self.has_only(node, |number, role| {
+            self.layout.is_drained(number) || self.is_unadmitted(number, role)
         })
     }
 
     /// Whether the operator is about to remove a node, or has not started it yet.
     pub(crate) fn is_node_transient(&self, node: u64) -> bool {
-        self.has_only(node, |drive| {
-            matches!(drive.role, DriveRole::Draining | DriveRole::Removed)
-                || self.pools.drained.contains(&drive.pool)
-                || self.is_unadmitted(drive)
+        self.has_only(node, |number, role| {
+            matches!(role, DriveRole::Draining | DriveRole::Removed)
+                || self.is_unadmitted(number, role)
         })
     }
 
@@ -86,40 +72,30 @@ impl State {
     pub fn node_labels(&self, node: u64) -> Option<&Labels> {
         let present = self
             .drives_of(node)
-            .filter(|drive| drive.role != DriveRole::Removed);
-        // Labels are set by pool, and an empty one sorts first.
-        present.map(|drive| drive.labels).max()
+            .filter(|(_, drive)| drive.role != DriveRole::Removed);
+        // Empty labels sort first.
+        present.map(|(_, drive)| &drive.labels).max()
     }
 
-    fn is_unadmitted(&self, drive: &NodeDrive<'_>) -> bool {
-        let (set, index) = drive.layout.address_of(drive.number);
-        matches!(drive.role, DriveRole::Spare | DriveRole::Witness)
-            && !self.assignments.contains_key(&(drive.pool, set, index))
+    fn is_unadmitted(&self, number: u16, role: DriveRole) -> bool {
+        matches!(role, DriveRole::Spare | DriveRole::Witness)
+            && !self.assignments.contains_key(&number)
     }
 
-    fn has_only(&self, node: u64, test: impl Fn(&NodeDrive<'_>) -> bool) -> bool {
+    fn has_only(&self, node: u64, test: impl Fn(u16, DriveRole) -> bool) -> bool {
         let mut drives = self.drives_of(node).peekable();
-        drives.peek().is_some() && drives.all(|drive| test(&drive))
+        drives.peek().is_some() && drives.all(|(number, drive)| test(number, drive.role))
     }
 
-    fn drives_of(&self, node: u64) -> impl Iterator<Item = NodeDrive<'_>> {
-        self.layouts.iter().flat_map(move |(pool, layout)| {
-            let entries = (0..)
-                .zip(&layout.drives)
-                .filter(move |(_, entry)| entry.node == node);
-            entries.map(|(number, entry)| NodeDrive {
-                pool: *pool,
-                layout,
-                number,
-                role: entry.role,
-                labels: &entry.labels,
-            })
-        })
+    fn drives_of(&self, node: u64) -> impl Iterator<Item = (u16, &DriveEntry)> {
+        (0..)
+            .zip(&self.layout.drives)
+            .filter(move |(_, drive)| drive.node == node)
     }
 }
 
 impl ClusterState {
-    /// Replaces the nodes of the configuration. Both lists must have at least two nodes.
+    /// Replaces the nodes of the configuration. It must have had at least two when it was opened.
     pub fn set_nodes(self: &Arc<Self>, nodes: BTreeMap<u64, NodeConfig>, removed: BTreeSet<u64>) {
         let nodes = Arc::new(nodes);
         let previous = std::mem::replace(&mut *self.nodes.lock(), Arc::clone(&nodes));
@@ -162,26 +138,27 @@ impl ClusterState {
 
 #[cfg(test)]
 mod tests {
-    use layout::{DriveEntry, LayoutChange};
+    use layout::{Layout, LayoutChange};
 
     use super::*;
-    use crate::{Command, PoolChange};
+    use crate::Command;
 
     #[test]
     fn registry_and_layout_change_together_or_not_at_all() {
-        let mut state = State::default();
-        state.layouts.insert(0, Layout::new(2, [1, 2]).into());
+        let mut state = State {
+            layout: Layout::new(2, 1, [1, 2]).into(),
+            ..State::default()
+        };
         let add = |state: &State, first| {
             let drives = vec![DriveEntry {
                 node: 3,
                 role: DriveRole::Witness,
                 ..DriveEntry::default()
             }];
-            Command::Pools(PoolChange::ChangeDrives {
+            Command::ChangeDrives {
                 registry: RegistryUpdate::new(state, format!("{first}")),
-                pool: 0,
                 change: LayoutChange::AddDrives { first, drives },
-            })
+            }
         };
         let outdated = add(&state, 3);
         state.apply(1, &add(&state, 2)).unwrap();

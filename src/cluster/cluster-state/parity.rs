@@ -1,9 +1,9 @@
-//! The parity that the stored versions of a pool get and keep (decision 0105).
+//! The parity that the stored versions of a namespace get and keep (decision 0105).
 
 use admin_types::parity::ClassParity;
 use serde::{Deserialize, Serialize};
 
-/// The replicated state of a pool's parity job.
+/// The replicated state of a namespace's parity job.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredParity {
     /// The number of scans that have been requested.
@@ -30,7 +30,7 @@ pub enum ParityChange {
 }
 
 impl StoredParity {
-    /// Returns the parity that is never reclaimed, in a pool with rows of `width` drives.
+    /// Returns the parity that is never reclaimed, with rows of `width` drives.
     ///
     /// A restored state lacks the settings since its backup, so the highest valid one is assumed.
     pub fn retained(&self, generation: u16, width: u8) -> ClassParity {

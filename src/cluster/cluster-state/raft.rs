@@ -645,14 +645,13 @@ impl StateMachine {
     pub(crate) async fn set_mirror_drives(
         &self,
         drives: Vec<Arc<dyn drive::Drive>>,
-        pools: std::collections::BTreeSet<u16>,
     ) -> Result<(), Error> {
         let _exclusive = self.snapshot_lock.lock().await;
-        self.mirror.lock().await.set_members(drives, &pools).await
+        self.mirror.lock().await.set_members(drives).await
     }
 
-    pub(crate) async fn refresh_pools(&self) -> Result<(), Error> {
-        self.mirror.lock().await.refresh_pools().await
+    pub(crate) async fn refresh_mirror(&self) -> Result<(), Error> {
+        self.mirror.lock().await.refresh_pair().await
     }
 }
 

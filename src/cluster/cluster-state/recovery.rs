@@ -142,14 +142,7 @@ impl LocalRaftState {
         secret: &ClusterSecret,
         fallback: PeerFallback,
     ) -> Result<Self, Error> {
-        let scan = MirrorScan::read(
-            drives,
-            &BTreeSet::new(),
-            StateCipher::new(secret),
-            fallback,
-            0,
-        )
-        .await?;
+        let scan = MirrorScan::read(drives, StateCipher::new(secret), fallback, 0).await?;
         let (mirror, records) = scan.open().await?;
         let (mut log, mut machine) = open(mirror, &records)?;
         let (last, _) = machine.applied_state().await.map_err(Error::raft)?;
@@ -271,6 +264,7 @@ impl LocalRaftState {
         state.rollouts.current = None;
         state.rollouts.drained.clear();
         state.leases.clear();
+        state.layout.make_mut().after_restore();
         state.root_votes.reset_after_recovery();
         state.buckets.update_all(|bucket| {
             bucket.deleting = false;
@@ -307,7 +301,7 @@ fn next_generation(after: u16, local_node: u64) -> Option<u16> {
 impl State {
     /// Merges this state from a backup with the node's `local` state, which may be empty.
     ///
-    /// Newer buckets, drive assignments, key versions and slot owners are kept, because stored
+    /// Newer buckets, drive assignments, key versions and the layout are kept, because stored
     /// objects depend on them.
     pub fn merge_for_restore(mut self, local: &Self) -> Self {
         if local.deployment == self.deployment {
@@ -340,8 +334,7 @@ impl State {
                 };
                 self.buckets.insert(name.clone(), bucket.into());
             }
-            self.pools.clone_from(&local.pools);
-            self.layouts.clone_from(&local.layouts);
+            self.layout.clone_from(&local.layout);
             self.registry.clone_from(&local.registry);
             return self;
         }
@@ -425,7 +418,7 @@ mod tests {
             in_quorum: true,
             accept_stale: true,
         };
-        state.assignments.insert((0, 0, 0), assignment);
+        state.assignments.insert(0, assignment);
         state
     }
 
@@ -539,12 +532,11 @@ mod tests {
         let restored = backup.clone().merge_for_restore(&State::default());
         assert_eq!(restored.buckets, backup.buckets);
         assert_eq!(
-            restored.assignments[&(0, 0, 0)].drive,
-            "",
+            restored.assignments[&0].drive, "",
             "drive ID must be cleared"
         );
         assert!(
-            !restored.assignments[&(0, 0, 0)].accept_stale,
+            !restored.assignments[&0].accept_stale,
             "acceptance of stale drives must not be restored"
         );
     }

@@ -42,7 +42,7 @@ impl RootVotes {
 
 impl ClusterState {
     /// Records this node's configured root credential, which takes effect once a majority of the
-    /// nodes has presented it. Nodes of a pool that is still being added do not count.
+    /// nodes has presented it.
     ///
     /// # Errors
     ///
@@ -51,12 +51,11 @@ impl ClusterState {
         &self,
         credential: Credential,
     ) -> BoxFuture<'_, Result<Epoch, ProposeError>> {
-        let own = (self.is_single_node() || self.is_in_active_pool(self.node)).then_some(self.node);
         let others = self.peers().into_iter().map(|(node, _)| node);
         self.propose(Command::PresentRoot {
             node: self.node,
             credential,
-            electorate: others.chain(own).collect(),
+            electorate: others.chain([self.node]).collect(),
         })
     }
 }

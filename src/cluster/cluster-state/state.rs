@@ -2,18 +2,18 @@
 //!
 //! This code must be deterministic: no clock, no randomness and only ordered maps.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use admin_types::tenants::{RateLimit, RateLimits, Scope};
 use drive::FormatLevel;
-use layout::Layout;
+use layout::{Layout, LayoutChange};
 use rollout::RolloutState;
 use serde::{Deserialize, Serialize};
 use types::{Epoch, Slot};
 
 use crate::buckets::Bucket;
 use crate::bulk_jobs::BulkJobs;
-use crate::command::{Command, LeaseGrant, PoolChange};
+use crate::command::{Command, LeaseGrant};
 use crate::command_error::CommandError;
 use crate::credential::Credential;
 use crate::identities::{Identities, IdentityChange};
@@ -21,7 +21,7 @@ use crate::indexed_map::IndexedMap;
 use crate::jobs::Jobs;
 use crate::keys::MasterKeyState;
 use crate::node_ca::NodeCa;
-use crate::pools::Pools;
+use crate::nodes::RegistryUpdate;
 use crate::retained_quotas::RetainedQuota;
 use crate::root::RootVotes;
 use crate::session_keys::SessionKeys;
@@ -33,12 +33,8 @@ use crate::sites::Sites;
 /// A drive's ID together with its position in the deployment.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PositionedDrive {
-    /// The pool, from 0.
-    pub pool: u16,
-    /// The set within the pool.
-    pub set: u16,
-    /// The drive's index within the set.
-    pub index: u8,
+    /// The drive's number in the layout.
+    pub number: u16,
     /// The drive's id, in UUID form.
     pub drive: String,
 }
@@ -49,8 +45,8 @@ pub struct DriveAssignment {
     /// The drive's ID, in UUID form. Empty after a restore, until the drive at this position is
     /// activated.
     pub drive: String,
-    /// The epoch of the drive's admission. The highest one in a pool is the pool's membership epoch
-    /// (commit rule 10, drive admission).
+    /// The epoch of the drive's admission. The highest one is the membership epoch (commit rule 10,
+    /// drive admission).
     pub admitted_epoch: u64,
     /// Whether the drive counts toward quorum. `false` while it is being rebuilt.
     pub in_quorum: bool,
@@ -78,31 +74,6 @@ impl Lease {
     }
 }
 
-/// Serialises the assignments as a list of pairs, because JSON map keys must be strings.
-mod assignment_pairs {
-    use std::collections::BTreeMap;
-
-    use serde::{Deserialize, Deserializer, Serializer};
-
-    use super::DriveAssignment;
-
-    type Assignments = BTreeMap<(u16, u16, u8), DriveAssignment>;
-
-    pub(super) fn serialize<S: Serializer>(
-        assignments: &Assignments,
-        serializer: S,
-    ) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(assignments)
-    }
-
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(
-        deserializer: D,
-    ) -> Result<Assignments, D::Error> {
-        let pairs = Vec::<((u16, u16, u8), DriveAssignment)>::deserialize(deserializer)?;
-        Ok(pairs.into_iter().collect())
-    }
-}
-
 /// The complete replicated state of a deployment.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
 pub struct State {
@@ -110,9 +81,8 @@ pub struct State {
     pub deployment: String,
     /// The generation, which increases with every restore or forced recovery.
     pub generation: u16,
-    /// The drive assignments, by pool, set and drive index.
-    #[serde(with = "assignment_pairs")]
-    pub assignments: BTreeMap<(u16, u16, u8), DriveAssignment>,
+    /// The drive assignments, by drive number.
+    pub assignments: BTreeMap<u16, DriveAssignment>,
     /// The root credential.
     pub root: Option<Credential>,
     /// Root credentials that a rotation revoked. The environment cannot reinstate them.
@@ -123,10 +93,8 @@ pub struct State {
     pub buckets: IndexedMap<Bucket>,
     /// The leases, indexed by slot. Empty before the first grant.
     pub leases: Vec<Lease>,
-    /// Slot ownership and relocations between pools.
-    pub pools: Pools,
-    /// The drives and rows of each pool.
-    pub layouts: BTreeMap<u16, Shared<Layout>>,
+    /// The drives, and the row of each slot.
+    pub layout: Shared<Layout>,
     /// Users, groups and policies.
     pub identities: Shared<Identities>,
     /// The keys that sign session tokens.
@@ -135,7 +103,7 @@ pub struct State {
     pub settings: Shared<Settings>,
     /// Rotations of master keys, and re-wraps.
     pub keys: Shared<MasterKeyState>,
-    /// The serialised numbers and endpoints of nodes, pools and drives. Opaque to this crate.
+    /// The serialised numbers and endpoints of nodes and drives. Opaque to this crate.
     pub registry: String,
     /// The CA of the node certificates.
     #[serde(default, skip_serializing_if = "NodeCa::is_initial")]
@@ -179,14 +147,13 @@ impl State {
             Command::Bootstrap {
                 deployment,
                 drives,
-                slot_owners,
-                layouts,
-            } => {
-                self.bootstrap(epoch, deployment, drives, slot_owners)?;
-                self.insert_layouts(layouts, epoch);
+                layout,
+            } => self.bootstrap(epoch, deployment, drives, layout)?,
+            Command::Layout(change) => self.change_layout(epoch, change)?,
+            Command::SetRegistry(registry) => self.registry = registry.check(self)?,
+            Command::ChangeDrives { registry, change } => {
+                self.change_drives(epoch, registry, change)?
             }
-            Command::Layout { pool, change } => self.change_layout(epoch, *pool, change)?,
-            Command::Pools(change) => self.apply_pool_change(epoch, change)?,
             Command::GrantAllSlots { node, incarnation } => {
                 self.grant_all(epoch, *node, *incarnation)
             }
@@ -338,110 +305,31 @@ impl State {
         Ok(())
     }
 
-    fn apply_pool_change(&mut self, epoch: Epoch, change: &PoolChange) -> Result<(), CommandError> {
-        match change {
-            PoolChange::Expand {
-                drives,
-                used,
-                layouts,
-            } => {
-                self.pools.check_not_abandoned(drives)?;
-                // Work on a copy, so that no drive is assigned if one of them is rejected.
-                let mut expanded = self.clone();
-                expanded.add_pools(epoch, drives)?;
-                *self = expanded;
-                // After a restore, the drives of a used pool may have a newer layout.
-                let may_be_outdated = *used && self.generation > 0;
-                self.insert_layouts(
-                    layouts,
-                    if may_be_outdated {
-                        Epoch::default()
-                    } else {
-                        epoch
-                    },
-                );
-                self.pools.stopped = false;
-                if *used {
-                    let pools = &self.pool_numbers() - &self.pools.abandoned;
-                    self.pools.search_both_pools(&pools);
-                    self.renew_leases(epoch, &Vec::from_iter(0..Slot::COUNT));
-                }
-            }
-            PoolChange::Drain {
-                pool,
-                drain,
-                now_ms,
-            } => {
-                let known = self.pool_numbers();
-                let is_new_drain = !self.pools.drained.contains(pool);
-                let reversed = self.pools.drain(&known, *pool, *drain)?;
-                if *drain && is_new_drain {
-                    self.pools.drained_since_ms.insert(*pool, *now_ms);
-                }
-                self.pools.stopped = false;
-                self.renew_leases(epoch, &reversed);
-            }
-            PoolChange::StartRelocation { slots, balanced } => {
-                let started = self.pools.start_relocations(slots, *balanced);
-                self.renew_leases(epoch, &started);
-            }
-            PoolChange::FinishRelocation { slots } => {
-                let is_current = |(slot, grant_epoch): &&(u16, u64)| {
-                    let lease = self.leases.get(usize::from(*slot));
-                    lease.is_some_and(|lease| lease.grant_epoch == *grant_epoch)
-                };
-                let finished = slots.iter().filter(is_current);
-                self.pools
-                    .finish_relocations(finished.map(|(slot, _)| *slot));
-            }
-            PoolChange::Rebalance => {
-                self.pools.needs_rebalance = true;
-                self.pools.stopped = false;
-                self.pools.requested = self.pool_numbers();
-            }
-            PoolChange::Abandon { pool, successors } => {
-                let reassigned = self.abandon_pool(*pool, successors)?;
-                self.renew_leases(epoch, &reassigned);
-            }
-            PoolChange::Progress { pool, moved } => self.pools.record_progress(*pool, *moved),
-            PoolChange::Stop => self.pools.stopped = true,
-            PoolChange::ChangeDrives {
-                registry,
-                pool,
-                change,
-            } => {
-                let registry = registry.check(self)?;
-                self.change_layout(epoch, *pool, change)?;
-                self.registry = registry;
-            }
-            PoolChange::SetRegistry { registry, pools } => {
-                self.registry = registry.check(self)?;
-                self.remove_unconfigured_pools(pools);
-            }
-        }
+    fn change_drives(
+        &mut self,
+        epoch: Epoch,
+        registry: &RegistryUpdate,
+        change: &LayoutChange,
+    ) -> Result<(), CommandError> {
+        let registry = registry.check(self)?;
+        self.change_layout(epoch, change)?;
+        self.registry = registry;
         Ok(())
     }
 
-    /// Returns the epoch at which the drive at `(pool, set, index)` was last admitted.
-    pub fn admission_epoch(&self, address: (u16, u16, u8)) -> Epoch {
-        Epoch::from_u64(
-            self.assignments
-                .get(&address)
-                .map_or(0, |assigned| assigned.admitted_epoch),
-        )
+    /// Returns the epoch at which a drive was last admitted.
+    pub fn admission_epoch(&self, number: u16) -> Epoch {
+        let assignment = self.assignments.get(&number);
+        Epoch::from_u64(assignment.map_or(0, |assigned| assigned.admitted_epoch))
     }
 
-    /// Returns the membership epoch of a pool: the epoch of its latest drive admission.
-    pub fn membership_epoch(&self, pool: u16) -> Epoch {
-        let assignments = self
+    /// Returns the epoch of the latest drive admission.
+    pub fn membership_epoch(&self) -> Epoch {
+        let epochs = self
             .assignments
-            .range((pool, 0, 0)..=(pool, u16::MAX, u8::MAX));
-        Epoch::from_u64(
-            assignments
-                .map(|(_, assignment)| assignment.admitted_epoch)
-                .max()
-                .unwrap_or(0),
-        )
+            .values()
+            .map(|assigned| assigned.admitted_epoch);
+        Epoch::from_u64(epochs.max().unwrap_or(0))
     }
 
     fn bootstrap(
@@ -449,13 +337,14 @@ impl State {
         epoch: Epoch,
         deployment: &str,
         drives: &[PositionedDrive],
-        slot_owners: &[u16],
+        layout: &Layout,
     ) -> Result<(), CommandError> {
         if !self.deployment.is_empty() {
             return Err(CommandError::AlreadyBootstrapped);
         }
         deployment.clone_into(&mut self.deployment);
-        self.pools.slot_owners = slot_owners.to_vec();
+        self.layout = layout.clone().into();
+        self.layout.make_mut().revision = epoch.as_u64();
         for positioned in drives {
             let assignment = DriveAssignment {
                 drive: positioned.drive.clone(),
@@ -463,40 +352,18 @@ impl State {
                 in_quorum: true,
                 accept_stale: false,
             };
-            self.assignments.insert(
-                (positioned.pool, positioned.set, positioned.index),
-                assignment,
-            );
+            self.assignments.insert(positioned.number, assignment);
         }
         Ok(())
     }
 
     /// Gives the leases of `slots` a new epoch without changing the leaseholders.
-    fn renew_leases(&mut self, epoch: Epoch, slots: &[u16]) {
+    pub(crate) fn renew_leases(&mut self, epoch: Epoch, slots: &[u16]) {
         for slot in slots {
             if let Some(lease) = self.leases.get_mut(usize::from(*slot)) {
                 lease.grant_epoch = epoch.as_u64();
             }
         }
-    }
-
-    fn add_pools(&mut self, epoch: Epoch, drives: &[PositionedDrive]) -> Result<(), CommandError> {
-        let new: BTreeSet<u16> = drives.iter().map(|positioned| positioned.pool).collect();
-        let mut known = self.assignments.keys().map(|(pool, ..)| *pool);
-        if known.any(|pool| new.contains(&pool) && !self.pools.is_decommissioned(pool)) {
-            return Err(CommandError::PoolExists);
-        }
-        self.assignments.retain(|(pool, ..), _| !new.contains(pool));
-        self.pools.drained.retain(|pool| !new.contains(pool));
-        self.pools.abandoned.retain(|pool| !new.contains(pool));
-        self.pools.requested.retain(|pool| !new.contains(pool));
-        self.pools.transfers.retain(|pool, _| !new.contains(pool));
-        for positioned in drives {
-            self.admit_drive(epoch, positioned)?;
-            self.activate_drive(positioned)?;
-        }
-        self.pools.needs_rebalance = true;
-        Ok(())
     }
 
     fn grant_leases(&mut self, epoch: Epoch, grants: &[LeaseGrant]) {
@@ -524,9 +391,9 @@ impl State {
         epoch: Epoch,
         positioned: &PositionedDrive,
     ) -> Result<(), CommandError> {
-        let pos = (positioned.pool, positioned.set, positioned.index);
-        let is_elsewhere = |(other_pos, assignment): (&(u16, u16, u8), &DriveAssignment)| {
-            *other_pos != pos && assignment.drive == positioned.drive
+        let number = positioned.number;
+        let is_elsewhere = |(other, assignment): (&u16, &DriveAssignment)| {
+            *other != number && assignment.drive == positioned.drive
         };
         if self.assignments.iter().any(is_elsewhere) {
             return Err(CommandError::PositionConflict);
@@ -537,21 +404,21 @@ impl State {
             in_quorum: false,
             accept_stale: false,
         };
-        self.assignments.insert(pos, assignment);
+        self.assignments.insert(number, assignment);
         Ok(())
     }
 
     fn activate_drive(&mut self, positioned: &PositionedDrive) -> Result<(), CommandError> {
-        let position = (positioned.pool, positioned.set, positioned.index);
-        if self.may_lack_drives(positioned.pool) {
-            self.assignments.entry(position).or_insert(DriveAssignment {
+        let number = positioned.number;
+        if self.may_lack_drives() {
+            self.assignments.entry(number).or_insert(DriveAssignment {
                 drive: String::new(),
                 admitted_epoch: 0,
                 in_quorum: true,
                 accept_stale: false,
             });
         }
-        let assignment = self.assignments.get_mut(&position);
+        let assignment = self.assignments.get_mut(&number);
         let assignment = assignment
             .filter(|assignment| {
                 assignment.drive == positioned.drive || assignment.drive.is_empty()
@@ -568,7 +435,6 @@ impl State {
 mod tests {
     use super::*;
 
-    /// Tuple keys need a custom encoding. Without it, no snapshot could be written.
     #[test]
     fn state_with_drive_assignments_round_trips_through_json() {
         let mut state = State::default();
@@ -578,7 +444,7 @@ mod tests {
             in_quorum: true,
             accept_stale: true,
         };
-        state.assignments.insert((0, 1, 2), assignment);
+        state.assignments.insert(2, assignment);
         let image = serde_json::to_vec(&state).unwrap();
         assert_eq!(serde_json::from_slice::<State>(&image).unwrap(), state);
     }
@@ -607,18 +473,12 @@ mod tests {
     }
 
     #[test]
-    fn admission_raises_membership_epoch_of_its_set_only() {
-        let positioned = |set, index, drive: &str| PositionedDrive {
-            pool: 0,
-            set,
-            index,
+    fn admission_raises_membership_epoch() {
+        let positioned = |number, drive: &str| PositionedDrive {
+            number,
             drive: drive.into(),
         };
-        let drives = vec![
-            positioned(0, 0, "a"),
-            positioned(0, 1, "b"),
-            positioned(1, 0, "c"),
-        ];
+        let drives = vec![positioned(0, "a"), positioned(1, "b"), positioned(2, "c")];
         let mut state = State::default();
         state
             .apply(
@@ -626,8 +486,7 @@ mod tests {
                 &Command::Bootstrap {
                     deployment: "d".into(),
                     drives,
-                    slot_owners: Vec::new(),
-                    layouts: BTreeMap::new(),
+                    layout: Box::default(),
                 },
             )
             .unwrap();
@@ -635,18 +494,18 @@ mod tests {
             .apply(
                 9,
                 &Command::AdmitDrive {
-                    drive: positioned(0, 1, "e"),
+                    drive: positioned(1, "e"),
                 },
             )
             .unwrap();
-        assert_eq!(state.membership_epoch(0), Epoch::new(0, 9));
-        assert_eq!(state.admission_epoch((0, 1, 0)), Epoch::new(0, 1));
-        assert!(!state.assignments[&(0, 0, 1)].in_quorum);
+        assert_eq!(state.membership_epoch(), Epoch::new(0, 9));
+        assert_eq!(state.admission_epoch(2), Epoch::new(0, 1));
+        assert!(!state.assignments[&1].in_quorum);
         assert_eq!(
             state.apply(
                 10,
                 &Command::AdmitDrive {
-                    drive: positioned(0, 0, "c")
+                    drive: positioned(0, "c")
                 }
             ),
             Err(CommandError::PositionConflict)
@@ -655,16 +514,16 @@ mod tests {
             .apply(
                 11,
                 &Command::ActivateDrive {
-                    drive: positioned(0, 1, "e"),
+                    drive: positioned(1, "e"),
                 },
             )
             .unwrap();
-        assert!(state.assignments[&(0, 0, 1)].in_quorum);
+        assert!(state.assignments[&1].in_quorum);
         assert_eq!(
             state.apply(
                 12,
                 &Command::ActivateDrive {
-                    drive: positioned(0, 1, "b")
+                    drive: positioned(1, "b")
                 }
             ),
             Err(CommandError::PositionConflict)

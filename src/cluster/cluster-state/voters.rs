@@ -46,13 +46,6 @@ const WARN_INTERVAL: Duration = Duration::from_secs(5);
 /// Waits until enough peers can supply the state. A node calls this before it discards its own
 /// records, because the state would be lost if all nodes did so at once.
 pub(crate) async fn wait_for_peer_quorum(config: &ClusterStateConfig) {
-    let reason = if config.has_removed_drives {
-        "a pool was removed from the drive list. If this applies to most nodes, add it back, \
-         and decommission it first"
-    } else {
-        "too many local drives are new or outdated. If this applies to most nodes, run \
-             `sarsen cluster-state recover` or `restore`"
-    };
     let mut peers: Vec<u64> = config.nodes.keys().copied().collect();
     peers.retain(|node| *node != config.node);
     let mut warned = Instant::now();
@@ -61,7 +54,8 @@ pub(crate) async fn wait_for_peer_quorum(config: &ClusterStateConfig) {
     ) {
         if warned.elapsed() >= WARN_INTERVAL {
             tracing::warn!(
-                reason,
+                reason = "too many local drives are new or outdated. If this applies to most nodes, \
+                          run `sarsen cluster-state recover` or `restore`",
                 "waiting for other nodes to supply the cluster state"
             );
             warned = Instant::now();
@@ -122,27 +116,10 @@ fn initial_members(
 }
 
 impl ClusterState {
-    /// Returns the voters of a new group, all from the first pool. The leader adds other nodes
-    /// later.
+    /// Returns the voters of a new group. The leader adds other nodes later.
     fn initial_voters(&self) -> BTreeSet<u64> {
-        let nodes = self.nodes();
-        let first = nodes.values().flat_map(|node| &node.pools).min();
-        let is_initial_voter =
-            |node: &NodeConfig| first.is_none_or(|first| node.pools.contains(first));
-        let initial_voters = nodes.iter().filter(|(_, node)| is_initial_voter(node));
-        rank_candidates(initial_voters)
-            .into_iter()
-            .take(VOTERS_MAX)
-            .collect()
-    }
-
-    /// Whether a node has drives in an active pool. True for all nodes before bootstrap.
-    pub(crate) fn is_in_active_pool(&self, node: u64) -> bool {
-        let state = self.view();
-        let nodes = self.nodes();
-        let pools = nodes.get(&node).map(|node| &node.pools);
-        let mut pools = pools.into_iter().flatten();
-        state.assignments.is_empty() || pools.any(|pool| state.has_pool(*pool))
+        let ranked = rank_candidates(self.nodes().iter());
+        ranked.into_iter().take(VOTERS_MAX).collect()
     }
 
     fn update_offline(&self, before: &OfflineSince) -> OfflineSince {
@@ -155,16 +132,13 @@ impl ClusterState {
     }
 
     /// Returns the nodes selected by `include` that may be voters, best first. Nodes that have only
-    /// draining pools or drives are skipped, because they may be removed.
+    /// draining drives are skipped, because they may be removed.
     fn voter_candidates(&self, include: impl Fn(&u64) -> bool) -> Vec<u64> {
         let state = self.view();
-        let is_active = |pool: &u16| state.has_pool(*pool) && !state.pools.drained.contains(pool);
         let nodes = self.nodes();
-        let eligible = nodes.iter().filter(|(number, node)| {
-            include(number)
-                && node.pools.iter().any(is_active)
-                && !state.is_node_transient(**number)
-        });
+        let eligible = nodes
+            .iter()
+            .filter(|(number, _)| include(number) && !state.is_node_transient(**number));
         let ranked = rank_candidates(eligible);
         let labeled = |node: &u64| (*node, state.node_labels(*node).cloned().unwrap_or_default());
         let labeled = Vec::from_iter(ranked.iter().map(labeled));
@@ -172,7 +146,7 @@ impl ClusterState {
             .iter()
             .all(|(_, labels)| *labels == Labels::default())
         {
-            break_tie(ranked, &nodes)
+            ranked
         } else {
             spread_over_domains(labeled)
         };
@@ -356,26 +330,26 @@ impl ClusterState {
             let is_healthy = |node: &u64| !offline.contains_key(node) && ready.contains_key(node);
             next = swap_voter(&nodes, &self.voter_candidates(is_eligible), is_healthy);
         }
+        if !has_live_majority(&next, |node| !offline.contains_key(node)) {
+            next = nodes;
+        }
         let member_of = |node| ready.get(node).or(by_node.get(node)).copied();
         next.iter().filter_map(member_of).collect()
     }
 }
 
 /// Orders nodes by preference as voters: the first of each host, then the second, so that a host
-/// failure costs few votes. Within each round, pools alternate for the same reason.
+/// failure costs few votes.
 fn rank_candidates<'a>(nodes: impl Iterator<Item = (&'a u64, &'a NodeConfig)>) -> Vec<u64> {
     let mut hosts: BTreeMap<&str, usize> = BTreeMap::new();
-    let mut pools: BTreeMap<(usize, Option<&u16>), usize> = BTreeMap::new();
     let rank = |(node, config): (&u64, &'a NodeConfig)| {
         let host = config.address.rsplit_once(':').map_or("", |(host, _)| host);
         let count = hosts.entry(host).or_default();
         *count += 1;
-        let in_pool = pools.entry((*count, config.pools.first())).or_default();
-        *in_pool += 1;
-        (*count, *in_pool, *node)
+        (*count, *node)
     };
-    let ranked: BTreeSet<(usize, usize, u64)> = nodes.map(rank).collect();
-    ranked.into_iter().map(|(.., node)| node).collect()
+    let ranked: BTreeSet<(usize, u64)> = nodes.map(rank).collect();
+    ranked.into_iter().map(|(_, node)| node).collect()
 }
 
 /// Reorders ranked candidates so that zones alternate, and racks within each zone.
@@ -418,23 +392,6 @@ fn spread_over_domains(mut nodes: Vec<(u64, Labels)>) -> Vec<u64> {
     nodes.into_iter().map(|(node, _)| node).collect()
 }
 
-/// Drops one candidate of a pool that would hold exactly half of four or six votes, so that the
-/// others keep a majority without that pool. The number of tolerated node failures is unchanged.
-fn break_tie(mut candidates: Vec<u64>, nodes: &BTreeMap<u64, NodeConfig>) -> Vec<u64> {
-    let pool_of = |node: &u64| nodes.get(node).and_then(|node| node.pools.first());
-    let holds_half = |node: &u64| {
-        let peers = candidates
-            .iter()
-            .filter(|peer| pool_of(peer) == pool_of(node));
-        2 * peers.count() == candidates.len()
-    };
-    let dropped = candidates.iter().copied().filter(holds_half).max();
-    if (4..VOTERS_MAX).contains(&candidates.len()) {
-        candidates.retain(|node| Some(*node) != dropped);
-    }
-    candidates
-}
-
 /// Returns the next voter set: the voters that are still candidates, plus the best candidates that
 /// have caught up. No voter is demoted until that set has more than half of its target size.
 fn next_voters(
@@ -455,6 +412,11 @@ fn next_voters(
     } else {
         voters.clone()
     }
+}
+
+/// Returns whether a change to these voters could commit. Raft stops until it does.
+fn has_live_majority(voters: &BTreeSet<u64>, is_live: impl Fn(&u64) -> bool) -> bool {
+    2 * voters.iter().filter(|node| is_live(node)).count() > voters.len()
 }
 
 /// Replaces one voter that is not among the preferred candidates with a healthy node that is.
@@ -484,6 +446,14 @@ mod tests {
     use super::*;
 
     #[test]
+    fn demotion_that_leaves_half_of_the_voters_offline_cannot_commit() {
+        let voters = [1, 2, 3].into();
+        let next = next_voters(&voters, &[1, 3], |_| true);
+        assert!(has_live_majority(&voters, |node| *node != 3));
+        assert!(!has_live_majority(&next, |node| *node != 3));
+    }
+
+    #[test]
     fn only_healthy_nodes_are_promoted() {
         let voters: BTreeSet<u64> = [1, 2, 3, 4, 5, 8, 9].into();
         let all = Vec::from_iter(1..=9);
@@ -498,29 +468,11 @@ mod tests {
     fn none_of_three_hosts_holds_a_majority() {
         let node = |node: u64| {
             let address = format!("host{}:{}", (node - 1) / 4, 9000 + node);
-            let pools = [0].into();
-            (node, NodeConfig { address, pools })
+            (node, NodeConfig { address })
         };
         let nodes: BTreeMap<u64, NodeConfig> = (1..=12).map(node).collect();
         let voters = next_voters(&[1].into(), &rank_candidates(nodes.iter()), |_| true);
         assert_eq!(voters, [1, 2, 3, 5, 6, 9, 10].into());
-    }
-
-    #[test]
-    fn votes_are_spread_over_pools_without_a_tie() {
-        let voters = |pools: u16, size: u16| {
-            let node = |index: u16| {
-                let address = format!("host{index}:9000");
-                let pools = [index / size].into();
-                (u64::from(index) + 1, NodeConfig { address, pools })
-            };
-            let nodes: BTreeMap<u64, NodeConfig> = (0..pools * size).map(node).collect();
-            let candidates = break_tie(rank_candidates(nodes.iter()), &nodes);
-            next_voters(&[1].into(), &candidates, |_| true)
-        };
-        assert_eq!(voters(1, 4), [1, 2, 3, 4].into());
-        assert_eq!(voters(2, 3), [1, 2, 3, 4, 5].into());
-        assert_eq!(voters(3, 4), [1, 2, 3, 5, 6, 9, 10].into());
     }
 
     #[test]

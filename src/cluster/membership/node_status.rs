@@ -1,6 +1,6 @@
 //! The status that each node publishes, and its encoding as gossip key-value pairs.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
@@ -43,18 +43,17 @@ pub struct NodeStatus {
     /// The failures of its self-check, each with cause and remedy.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub faults: Vec<String>,
-    /// The largest number of shards that an object in this node's slots lacks, by pool.
-    /// Extra parity offsets missing shards. Pools with none missing are omitted.
+    /// The largest number of shards that an object in this node's slots lacks. Extra parity offsets
+    /// missing shards.
+    pub missing_shards: usize,
+    /// A summary of its drive arguments. Opaque to this crate.
+    pub arguments: String,
+    /// The numbers of its drives that it needs neither for the cluster state nor to start.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub missing_shards: Vec<(u16, usize)>,
-    /// Its configured pools by number, each with a fingerprint of the pool's drives.
-    pub pools: BTreeMap<u16, String>,
-    /// The pool and number of its drives that it needs neither for the cluster state nor to start.
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub released_drives: Vec<(u16, u16)>,
+    pub released_drives: Vec<u16>,
     /// Its drives that must stay in place even if they are empty, each with cause and remedy.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub pinned_drives: Vec<((u16, u16), String)>,
+    pub pinned_drives: Vec<(u16, String)>,
     /// Its drives.
     pub drives: Vec<NodeDriveStatus>,
     /// The expiry of its public TLS certificate, in Unix seconds.
@@ -83,12 +82,8 @@ pub struct NodeHealStatus {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeDriveStatus {
-    /// The drive's pool.
-    pub pool: u16,
-    /// The erasure set within the pool.
-    pub set: u16,
-    /// The index within the set.
-    pub index: u8,
+    /// The drive's number in the layout.
+    pub number: u16,
     /// The drive's id.
     pub drive: String,
     /// The name of its state.
@@ -184,10 +179,10 @@ fn fits(key: &str, value: &str) -> bool {
 mod tests {
     use super::*;
 
-    fn status_with_drives(drives: u8) -> NodeStatus {
-        let drive = |index| NodeDriveStatus {
-            index,
-            drive: format!("{index:032x}"),
+    fn status_with_drives(drives: u16) -> NodeStatus {
+        let drive = |number| NodeDriveStatus {
+            number,
+            drive: format!("{number:032x}"),
             total: u64::MAX,
             ..NodeDriveStatus::default()
         };

@@ -10,14 +10,12 @@ use std::collections::BTreeMap;
 use parking_lot::RwLock;
 use types::{DriveId, Epoch};
 
-use crate::server::DrivePosition;
-
-/// The admission for one drive position.
+/// The admission for one drive number.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Admission {
     /// The admitted drive. `None` allows any drive.
     pub drive: Option<DriveId>,
-    /// The membership epoch of the erasure set.
+    /// The membership epoch of the deployment.
     pub membership_epoch: Epoch,
 }
 
@@ -28,18 +26,18 @@ impl Admission {
     }
 }
 
-/// The admissions of all drive positions.
+/// The admissions of all drives, by number.
 #[derive(Default)]
-pub struct AdmittedDrives(RwLock<BTreeMap<DrivePosition, Admission>>);
+pub struct AdmittedDrives(RwLock<BTreeMap<u16, Admission>>);
 
 impl AdmittedDrives {
     /// Replaces all admissions atomically, so that a new epoch is never used with a drive that it
     /// excludes.
-    pub fn set(&self, admissions: BTreeMap<(u16, u16, u8), Admission>) {
+    pub fn set(&self, admissions: BTreeMap<u16, Admission>) {
         *self.0.write() = admissions;
     }
 
-    pub(crate) fn get(&self, pos: DrivePosition) -> Admission {
-        self.0.read().get(&pos).copied().unwrap_or_default()
+    pub(crate) fn get(&self, number: u16) -> Admission {
+        self.0.read().get(&number).copied().unwrap_or_default()
     }
 }

@@ -9,7 +9,7 @@ use prost::Message;
 use proto::codec;
 use tokio::time::{Instant, sleep_until};
 
-use crate::server::{DrivePosition, RpcServer};
+use crate::server::RpcServer;
 
 /// How often the drives are checked for a change while a request waits.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
@@ -39,14 +39,14 @@ impl RpcServer {
     }
 
     fn drive_states(&self) -> proto::ListDrivesResponse {
-        let state = |(pos, drive): (DrivePosition, Arc<dyn Drive>)| {
+        let state = |(number, drive): (u16, Arc<dyn Drive>)| {
             // Read the status last, so that a drive attached in between is not reported with its
             // predecessor's online status.
             let (log_position, peers) = drive.log_positions();
             let identity = drive.identity();
             let (status, reason) = codec::encode_status(self.advertised_status(&*drive));
             proto::DriveState {
-                position: Some(pos.into()),
+                number: number.into(),
                 deployment: Some(identity.deployment.to_bytes().into()),
                 drive: Some(identity.drive.to_bytes().into()),
                 status: status.into(),
@@ -78,7 +78,7 @@ mod tests {
     async fn response_waits_until_status_changes_or_wait_ends() {
         let server = RpcServer::new(NODE_2);
         let drive = MemoryDrive::new(identity(2), 0);
-        server.attach_drive((0, 0, 0), Arc::new(drive.clone()));
+        server.attach_drive(0, Arc::new(drive.clone()));
         let first = server
             .list_drives(proto::ListDrivesRequest::default())
             .await;

@@ -21,9 +21,7 @@ pub(crate) fn identity(drive: u8) -> Identity {
     Identity {
         deployment: DeploymentId::from_bytes([1; 16]),
         drive: DriveId::from_bytes([drive; 16]),
-        pool: 0,
-        set: 0,
-        drive_index: 0,
+        number: 0,
     }
 }
 
@@ -109,7 +107,7 @@ impl Drive for RemoteTestDrive {
     }
 }
 
-/// Creates drives at distinct positions on one node.
+/// Creates drives with distinct numbers on one node.
 struct RemoteDriveFactory {
     node: TestNode,
     peers: Arc<Peers>,
@@ -132,14 +130,13 @@ impl DriveFactory for RemoteDriveFactory {
     async fn create(&mut self) -> Arc<dyn Drive> {
         let number = self.memory_drives.len();
         let identity = Identity {
-            set: u16::try_from(number).unwrap(),
+            number: u16::try_from(number).unwrap(),
             ..identity(2)
         };
         let memory_drive = MemoryDrive::new(identity.clone(), number as u64);
-        let pos = (identity.pool, identity.set, identity.drive_index);
         self.node
             .server
-            .attach_drive(pos, Arc::new(memory_drive.clone()));
+            .attach_drive(identity.number, Arc::new(memory_drive.clone()));
         self.memory_drives.push(memory_drive);
         self.connect(&self.memory_drives[number]).await
     }
@@ -178,7 +175,7 @@ async fn drive_goes_offline_and_returns_with_its_node() {
     let node = start_node(&SEED).await;
     let attach = |node: &TestNode| {
         let memory_drive = MemoryDrive::new(identity(2), 0);
-        node.server.attach_drive((0, 0, 0), Arc::new(memory_drive));
+        node.server.attach_drive(0, Arc::new(memory_drive));
     };
     attach(&node);
     let peers = connect_peers(&SEED, &node.address);
@@ -207,7 +204,7 @@ async fn drive_goes_offline_and_returns_with_its_node() {
 async fn drive_is_offline_while_node_is_unresponsive() {
     let node = start_node(&SEED).await;
     node.server
-        .attach_drive((0, 0, 0), Arc::new(MemoryDrive::new(identity(2), 0)));
+        .attach_drive(0, Arc::new(MemoryDrive::new(identity(2), 0)));
     let (address, stalled) = crate::tests::stallable_proxy(&node.address).await;
     let peers = connect_peers(&SEED, &address);
     let drive = peers.drive(NODE_2, identity(0));
@@ -224,12 +221,12 @@ async fn drive_is_offline_while_node_is_unresponsive() {
 async fn replacement_drive_rejects_requests_for_its_predecessor() {
     let node = start_node(&SEED).await;
     node.server
-        .attach_drive((0, 0, 0), Arc::new(MemoryDrive::new(identity(2), 0)));
+        .attach_drive(0, Arc::new(MemoryDrive::new(identity(2), 0)));
     let peers = connect_peers(&SEED, &node.address);
     let drive = peers.drive(NODE_2, identity(0));
     wait_for_status(&drive, |status| *status == Status::Online).await;
     node.server
-        .attach_drive((0, 0, 0), Arc::new(MemoryDrive::new(identity(3), 0)));
+        .attach_drive(0, Arc::new(MemoryDrive::new(identity(3), 0)));
     // The caller addresses the first drive until its next poll.
     if drive.identity() == identity(2) {
         let result = drive.read_records(records_request()).await;
@@ -242,19 +239,19 @@ async fn replacement_drive_rejects_requests_for_its_predecessor() {
     assert_eq!(drive.read_records(records_request()).await, Ok(Vec::new()));
 }
 
-fn admissions_with(drive: u8, index: u64) -> BTreeMap<(u16, u16, u8), Admission> {
+fn admissions_with(drive: u8, index: u64) -> BTreeMap<u16, Admission> {
     let admission = Admission {
         drive: Some(identity(drive).drive),
         membership_epoch: Epoch::new(0, index),
     };
-    [((0, 0, 0), admission)].into()
+    [(0, admission)].into()
 }
 
 #[tokio::test]
 async fn replaced_drive_is_treated_as_offline() {
     let node = start_node(&SEED).await;
     let memory_drive = MemoryDrive::new(identity(2), 0);
-    node.server.attach_drive((0, 0, 0), Arc::new(memory_drive));
+    node.server.attach_drive(0, Arc::new(memory_drive));
     let peers = connect_peers(&SEED, &node.address);
     peers.admissions().set(admissions_with(2, 1));
     let drive = peers.drive(NODE_2, identity(0));
@@ -269,7 +266,7 @@ async fn replaced_drive_is_treated_as_offline() {
 async fn outdated_membership_epoch_is_rejected_unless_fence_is_raised() {
     let node = start_node(&SEED).await;
     let memory_drive = MemoryDrive::new(identity(2), 0);
-    node.server.attach_drive((0, 0, 0), Arc::new(memory_drive));
+    node.server.attach_drive(0, Arc::new(memory_drive));
     node.server.admissions().set(admissions_with(2, 5));
     let peers = connect_peers(&SEED, &node.address);
     let drive = peers.drive(NODE_2, identity(0));
@@ -294,8 +291,7 @@ async fn outdated_membership_epoch_is_rejected_unless_fence_is_raised() {
 async fn rebuilding_drive_rejects_quorum_reads() {
     let node = start_node(&SEED).await;
     let memory_drive = MemoryDrive::new(identity(2), 0);
-    node.server
-        .attach_drive((0, 0, 0), Arc::new(memory_drive.clone()));
+    node.server.attach_drive(0, Arc::new(memory_drive.clone()));
     let peers = connect_peers(&SEED, &node.address);
     let drive = peers.drive(NODE_2, identity(0));
     wait_for_status(&drive, |status| *status == Status::Online).await;
@@ -312,7 +308,7 @@ async fn rebuilding_drive_rejects_quorum_reads() {
 async fn stopping_node_serves_reads_but_gets_no_new_shards() {
     let node = start_node(&SEED).await;
     let memory_drive = MemoryDrive::new(identity(2), 0);
-    node.server.attach_drive((0, 0, 0), Arc::new(memory_drive));
+    node.server.attach_drive(0, Arc::new(memory_drive));
     let peers = connect_peers(&SEED, &node.address);
     let drive = peers.drive(NODE_2, identity(0));
     wait_for_status(&drive, |status| *status == Status::Online).await;
@@ -327,8 +323,7 @@ async fn stopping_node_serves_reads_but_gets_no_new_shards() {
 async fn full_drive_fails_staging() {
     let node = start_node(&SEED).await;
     let memory_drive = MemoryDrive::new(identity(2), 0);
-    node.server
-        .attach_drive((0, 0, 0), Arc::new(memory_drive.clone()));
+    node.server.attach_drive(0, Arc::new(memory_drive.clone()));
     let peers = connect_peers(&SEED, &node.address);
     let drive = peers.drive(NODE_2, identity(0));
     wait_for_status(&drive, |status| *status == Status::Online).await;

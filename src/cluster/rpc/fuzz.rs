@@ -43,7 +43,6 @@ pub fn rpc_message(input: &[u8]) -> Option<()> {
         }
         b'd' => {
             for drive in proto::ListDrivesResponse::decode(bytes).ok()?.drives {
-                codec::decode_position(drive.position?)?;
                 codec::decode_peers(&drive.peers);
                 codec::decode_status(drive.status(), drive.offline_reason);
             }
@@ -56,7 +55,7 @@ pub fn rpc_message(input: &[u8]) -> Option<()> {
 fn check_request(request: Op) -> Option<()> {
     match request {
         Op::Commit(commit) => {
-            codec::decode_position(commit.target?.position?)?;
+            commit.target?;
             codec::decode_fence(commit.fence?)?;
             codec::decode_record_key(&commit.record_key)?;
             let record = commit.record?;

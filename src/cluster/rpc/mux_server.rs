@@ -44,22 +44,19 @@ impl TargetDrive {
         server: &RpcServer,
         to: Option<proto::DriveTarget>,
     ) -> Result<Self, GrpcStatus> {
-        let read =
-            |to: proto::DriveTarget| Some((codec::decode_position(to.position?)?, to.drive?, to));
-        let (pos, id, to) = to.and_then(read).ok_or_else(malformed_request)?;
+        let read = |to: proto::DriveTarget| Some((u16::try_from(to.number).ok()?, to.drive?, to));
+        let (number, id, to) = to.and_then(read).ok_or_else(malformed_request)?;
         let for_quorum = to.for_quorum;
         // Epoch 0 skips the check, as queue scans require.
         if for_quorum
-            && (1..server.admissions().get(pos).membership_epoch.as_u64())
+            && (1..server.admissions().get(number).membership_epoch.as_u64())
                 .contains(&to.membership_epoch)
         {
             let reason = "the caller's membership epoch for the erasure set is outdated";
             return Err(error_to_status(&Error::Offline(reason.into())));
         }
-        let drive = server.drive(pos).ok_or_else(|| {
-            let (pool, set, drive_index) = pos;
-            let reason =
-                format!("no drive is attached at pool {pool}, set {set}, index {drive_index}");
+        let drive = server.drive(number).ok_or_else(|| {
+            let reason = format!("no drive is attached with the number {number}");
             error_to_status(&Error::Offline(reason.into()))
         })?;
         let id = id.into();
@@ -313,17 +310,11 @@ async fn read_records(server: &RpcServer, request: proto::RecordsRequest) -> OpR
         None => request.target,
     };
     let target = TargetDrive::find(server, to)?;
-    let slot = proto::Fence {
-        slot: request.slot,
-        epoch: 0,
-    };
     let records = target.drive.read_records(RecordsRequest {
         raise_fence: raise
             .map(|decoded| decoded.ok_or_else(malformed_request))
             .transpose()?,
-        slot: codec::decode_fence(slot)
-            .ok_or_else(malformed_request)?
-            .slot,
+        slot: codec::decode_slot(request.slot).ok_or_else(malformed_request)?,
         record_key: parse_record_key(&request.record_key)?,
         selector: codec::decode_selector(request.selector).ok_or_else(malformed_request)?,
         frames: if request.omit_large_frames {

@@ -11,7 +11,6 @@ use std::time::Duration;
 
 use futures_util::future::select_all;
 use parking_lot::Mutex;
-use proto::codec::decode_position;
 use proto::gossip_client::GossipClient;
 use proto::mux_request::Op;
 use proto::mux_response::Outcome;
@@ -223,10 +222,9 @@ impl PeerClient {
         let is_usable = self.shard_channels().all(Channel::is_up);
         *known_digest = response.digest;
         for drive in &drives {
-            let is_same_position = |state: &&proto::DriveState| {
-                state.position.and_then(decode_position) == Some(drive.position)
-            };
-            match response.drives.iter().find(is_same_position) {
+            let has_same_number =
+                |state: &&proto::DriveState| state.number == u32::from(drive.number);
+            match response.drives.iter().find(has_same_number) {
                 Some(_) if !is_usable && drive.target().is_err() => {}
                 Some(state) => drive.update_state(state),
                 None => drive.mark_offline("the node reports no drive at this position"),
@@ -352,9 +350,7 @@ mod tests {
         async fn new(pick: ChannelSelector) -> Self {
             let server = start_node(&SEED).await;
             let memory_drive = MemoryDrive::new(identity(2), 0);
-            server
-                .server
-                .attach_drive((0, 0, 0), Arc::new(memory_drive));
+            server.server.attach_drive(0, Arc::new(memory_drive));
             let (address, stalled) = stallable_proxy(&server.address).await;
             stalled.send_replace(true);
             let tls = CertificateAuthority::new(&SEED)

@@ -251,7 +251,7 @@ impl Peers {
         &self.admissions
     }
 
-    /// Returns the drive of `node` at the position in `expected`.
+    /// Returns the drive of `node` with the number in `expected`.
     ///
     /// The drive reports `expected` as its identity until the node first responds; pass a zero
     /// drive ID if it is unknown. Must be called within a Tokio runtime.

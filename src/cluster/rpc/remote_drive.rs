@@ -24,7 +24,6 @@ use crate::drive_error::{Interner, status_to_error};
 use crate::node_client::PeerClient;
 use crate::pages::{self, MALFORMED_RESPONSE};
 use crate::reader::RemoteReader;
-use crate::server::DrivePosition;
 use crate::stage::RemoteStage;
 use crate::watermarks::PendingWatermarks;
 
@@ -47,7 +46,7 @@ pub struct RemoteDrive {
 /// The state that all requests to one remote drive share.
 pub(crate) struct DriveClient {
     pub(crate) node: Arc<PeerClient>,
-    pub(crate) position: DrivePosition,
+    pub(crate) number: u16,
     pub(crate) interner: Arc<Interner>,
     admissions: Arc<AdmittedDrives>,
     cached: Mutex<CachedState>,
@@ -87,7 +86,7 @@ impl DriveClient {
         let reason = format!("node {} has not responded yet", node.address);
         Arc::new(Self {
             node,
-            position: (expected.pool, expected.set, expected.drive_index),
+            number: expected.number,
             interner,
             admissions,
             cached: Mutex::new(CachedState {
@@ -154,13 +153,13 @@ impl DriveClient {
     /// It reflects the status that the caller sees now: the response counts toward quorum unless
     /// the drive is known to be rebuilding.
     pub(crate) fn target(&self) -> Result<proto::DriveTarget, Error> {
-        let admission = self.admissions.get(self.position);
+        let admission = self.admissions.get(self.number);
         let cached = self.cached.lock();
         if let Status::Offline(reason) = cached.status(admission) {
             return Err(Error::Offline(reason));
         }
         Ok(proto::DriveTarget {
-            position: Some(self.position.into()),
+            number: self.number.into(),
             drive: Some(cached.identity.drive.to_bytes().into()),
             for_quorum: cached.status != Status::Rebuilding,
             membership_epoch: admission.membership_epoch.as_u64(),
@@ -218,7 +217,7 @@ impl DriveClient {
         let pages = self.call(Op::Records(proto::RecordsRequest {
             target,
             raise_fence: request.raise_fence.map(proto::Fence::from),
-            slot: request.slot.number().into(),
+            slot: request.slot.to_stored().into(),
             record_key: codec::encode_record_key(&request.record_key),
             selector: Some(request.selector.into()),
             omit_large_frames: request.frames == InlineFrames::Small,
@@ -394,7 +393,7 @@ impl Drive for RemoteDrive {
     }
 
     fn status(&self) -> Status {
-        let admission = self.inner.admissions.get(self.inner.position);
+        let admission = self.inner.admissions.get(self.inner.number);
         self.inner.cached.lock().status(admission)
     }
 

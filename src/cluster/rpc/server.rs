@@ -66,9 +66,6 @@ pub trait RpcHandler<R: Call>: Send + Sync + 'static {
     }
 }
 
-/// A drive's pool, erasure set and index within the set.
-pub(crate) type DrivePosition = (u16, u16, u8);
-
 /// Serves RPCs from other nodes. Services and drives are registered as they start; calls to them
 /// are rejected until then.
 pub struct RpcServer {
@@ -76,7 +73,7 @@ pub struct RpcServer {
     pub(crate) created_at: tokio::time::Instant,
     /// An `Arc<dyn RpcHandler<R>>` for each request type `R`.
     services: RwLock<BTreeMap<TypeId, Box<dyn Any + Send + Sync>>>,
-    drives: RwLock<BTreeMap<DrivePosition, Arc<dyn Drive>>>,
+    drives: RwLock<BTreeMap<u16, Arc<dyn Drive>>>,
     admissions: AdmittedDrives,
     pub(crate) frame_streams: FrameStreams,
     /// Has one receiver for each shard file that another node is staging here.
@@ -113,9 +110,9 @@ impl RpcServer {
             .insert(TypeId::of::<R>(), Box::new(handler));
     }
 
-    /// Exposes a local drive at a position: its pool, set and index.
-    pub fn attach_drive(&self, pos: (u16, u16, u8), drive: Arc<dyn Drive>) {
-        self.drives.write().insert(pos, drive);
+    /// Exposes a local drive under its number.
+    pub fn attach_drive(&self, number: u16, drive: Arc<dyn Drive>) {
+        self.drives.write().insert(number, drive);
     }
 
     /// Closes and rejects the connections of nodes that were removed from the deployment.
@@ -155,17 +152,17 @@ impl RpcServer {
         services.get(&TypeId::of::<R>())?.downcast_ref().cloned()
     }
 
-    pub(crate) fn drive(&self, pos: DrivePosition) -> Option<Arc<dyn Drive>> {
-        self.drives.read().get(&pos).cloned()
+    pub(crate) fn drive(&self, number: u16) -> Option<Arc<dyn Drive>> {
+        self.drives.read().get(&number).cloned()
     }
 
     /// Returns the drives that are reported to peers.
-    pub(crate) fn advertised_drives(&self) -> Vec<(DrivePosition, Arc<dyn Drive>)> {
+    pub(crate) fn advertised_drives(&self) -> Vec<(u16, Arc<dyn Drive>)> {
         if self.hides_drives.load(Ordering::Relaxed) {
             return Vec::new();
         }
         let drives = self.drives.read();
-        let entry = |(entry, drive): (&DrivePosition, &Arc<dyn Drive>)| (*entry, Arc::clone(drive));
+        let entry = |(entry, drive): (&u16, &Arc<dyn Drive>)| (*entry, Arc::clone(drive));
         drives.iter().map(entry).collect()
     }
 

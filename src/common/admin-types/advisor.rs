@@ -141,7 +141,8 @@ checks! {
     NoParity, "no-parity", Notice,
         "Keep a backup, or use several drives with parity.";
     NoNodeTolerance, "no-node-tolerance", Warning,
-        "Spread each pool over three or more nodes, with parity for all drives of one node.";
+        "Use three or more nodes, with parity for all drives of one node. `sarsen admin layout \
+         plan` shows whether another width helps.";
     NodeOffline, "node-offline", Warning,
         "Read the node's log. Start it, repair its network, or replace it.";
     NodeUnreachable, "node-unreachable", Warning,

@@ -29,7 +29,7 @@ pub struct FaultMap {
     pub usable_free_bytes: u64,
     /// All nodes.
     pub nodes: Vec<MapNode>,
-    /// All erasure sets.
+    /// All drives, in groups of the layout's width. The last group may be smaller.
     pub sets: Vec<MapSet>,
 }
 
@@ -55,9 +55,7 @@ pub struct MapNode {
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct MapSet {
-    /// The pool number, from 0.
-    pub pool: u16,
-    /// The number of the set in its pool, from 0.
+    /// The number of the set, from 0.
     pub set: u16,
     /// Data shards of the `STANDARD` storage class.
     pub data: usize,

@@ -126,7 +126,7 @@ pub struct BackgroundHealStatus {
     pub damaged_versions: u64,
     /// All erasure sets.
     pub sets: Vec<SetHealStatus>,
-    /// The lowest parity of all pools, by storage class.
+    /// The parity of each storage class.
     pub sc_parity: BTreeMap<String, usize>,
 }
 
@@ -135,11 +135,11 @@ pub struct BackgroundHealStatus {
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]
 pub struct SetHealStatus {
-    /// `POOL-SET`.
+    /// `0-SET`.
     pub id: String,
-    /// The index of its pool.
+    /// Always 0.
     pub pool_index: usize,
-    /// Its index in the pool.
+    /// Its index.
     pub set_index: usize,
     /// Its drives.
     pub disks: Vec<DriveInfo>,

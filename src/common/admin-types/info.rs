@@ -40,7 +40,7 @@ pub struct ServerInfo {
     pub backend: ErasureSummary,
     /// All nodes.
     pub servers: Vec<NodeInfo>,
-    /// The erasure sets, by pool index and set index.
+    /// The drives in sets of the layout's width, by pool index (always 0) and set index.
     pub pools: BTreeMap<usize, BTreeMap<usize, SetCapacity>>,
     /// How many more failures are tolerated. Not in MinIO.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -135,15 +135,15 @@ pub struct ErasureSummary {
     pub online_disks: usize,
     /// The number of other drives.
     pub offline_disks: usize,
-    /// The lowest `STANDARD` parity of all pools.
+    /// The `STANDARD` parity.
     #[serde(rename = "standardSCParity")]
     pub standard_parity: usize,
-    /// The lowest `REDUCED_REDUNDANCY` parity of all pools.
+    /// The `REDUCED_REDUNDANCY` parity.
     #[serde(rename = "rrSCParity")]
     pub reduced_parity: usize,
-    /// The number of erasure sets in each pool.
+    /// The number of erasure sets, as a single entry. The last set may be partial.
     pub total_sets: Vec<usize>,
-    /// The set size of each pool.
+    /// The width of the layout, as a single entry.
     pub total_drives_per_set: Vec<usize>,
 }
 
@@ -167,7 +167,7 @@ pub struct NodeInfo {
     pub drives: Vec<DriveInfo>,
     /// The first of `pool_numbers`.
     pub pool_number: usize,
-    /// The pools with drives on this node, counted from 1.
+    /// The pools with drives on this node, counted from 1. Sarsen reports one pool.
     pub pool_numbers: BTreeSet<usize>,
 }
 
@@ -201,9 +201,9 @@ pub struct DriveInfo {
     pub uuid: String,
     /// `ok`, `faulty` (read-only) or `offline`.
     pub state: String,
-    /// The index of its pool.
+    /// Always 0.
     pub pool_index: usize,
-    /// The index of its erasure set in the pool.
+    /// Its drive number divided by the width of the layout.
     pub set_index: usize,
     /// Its index in the erasure set.
     pub disk_index: usize,
@@ -249,7 +249,7 @@ pub struct RebuildProgress {
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct SetCapacity {
-    /// The index of the set in its pool.
+    /// The index of the set.
     pub id: usize,
     /// The total space of its drives.
     pub raw_capacity: u64,
@@ -350,7 +350,7 @@ pub struct StorageInfo {
     pub backend: ErasureLayout,
 }
 
-/// The erasure coding layout, in storage info and account info. Lists have one entry per pool.
+/// The erasure coding layout, in storage info and account info. Lists have one entry.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "PascalCase")]

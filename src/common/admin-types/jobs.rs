@@ -32,8 +32,8 @@ pub enum JobKind {
     Rewrap,
     /// Finds the versions that a replication target lacks.
     ReplicationScan,
-    /// Moves objects between pools, also for a decommission.
-    Rebalance,
+    /// Moves data between drives after a change of the layout.
+    Relocation,
     /// Users' restores, and their deletions, copies and moves of many objects.
     Bulk,
     /// Changes the parity of stored versions.
@@ -51,7 +51,7 @@ impl JobKind {
         Self::UploadExpiry,
         Self::Rewrap,
         Self::ReplicationScan,
-        Self::Rebalance,
+        Self::Relocation,
         Self::Bulk,
         Self::Parity,
     ];
@@ -67,7 +67,7 @@ impl JobKind {
             Self::UploadExpiry => "upload-expiry",
             Self::Rewrap => "rewrap",
             Self::ReplicationScan => "replication-scan",
-            Self::Rebalance => "rebalance",
+            Self::Relocation => "relocation",
             Self::Bulk => "bulk",
             Self::Parity => "parity",
         }

@@ -1,7 +1,6 @@
-//! Adding, draining and removing the drives of a pool. A Sarsen extension.
+//! Adding, draining and removing drives, and changing the width. A Sarsen extension.
 //!
 //! A target is a node as `host:port`, or a drive as a URL or path. It may contain ellipses.
-//! Requests need `pool` only if several pools are in use, and their targets do not identify one.
 
 use std::collections::BTreeMap;
 
@@ -12,8 +11,6 @@ use serde::{Deserialize, Serialize};
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub struct LayoutAddition {
-    /// The pool number.
-    pub pool: Option<u16>,
     /// The new drives, written as on the server's command line.
     pub endpoints: Vec<String>,
     /// The rack of their nodes.
@@ -22,6 +19,8 @@ pub struct LayoutAddition {
     pub zone: String,
     /// Whether the drives store only the cluster state.
     pub witness: bool,
+    /// The `host:port` at which new nodes reach a server that was started with local paths only.
+    pub address: Option<String>,
 }
 
 /// Request of `POST layout/plan` and `POST layout/apply`. Every plan also fills the spare drives.
@@ -29,14 +28,16 @@ pub struct LayoutAddition {
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub struct LayoutEdits {
-    /// The pool number.
-    pub pool: Option<u16>,
     /// The targets to empty.
     pub drain: Vec<String>,
     /// The draining or drained targets to use again.
     pub undrain: Vec<String>,
     /// `RACK` or `ZONE/RACK`, by node. An empty value removes the labels.
     pub labels: BTreeMap<String, String>,
+    /// The number of drives that store each object. Changing it rewrites all data.
+    pub width: Option<u8>,
+    /// The `STANDARD` parity at a new width. Defaults to the configured parity, if there is one.
+    pub parity: Option<u8>,
 }
 
 /// Request of `POST layout/remove`.
@@ -44,8 +45,6 @@ pub struct LayoutEdits {
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase", deny_unknown_fields)]
 pub struct LayoutRemoval {
-    /// The pool number.
-    pub pool: Option<u16>,
     /// The targets to remove.
     pub targets: Vec<String>,
 }
@@ -55,13 +54,11 @@ pub struct LayoutRemoval {
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct LayoutPlan {
-    /// The pool number.
-    pub pool: u16,
     /// The number of positions to move. A position is one drive's part of a slot.
     pub moves: u64,
-    /// Their estimated size.
+    /// Their estimated size. If the width changes, the size of all new shards.
     pub bytes_to_move: u64,
-    /// The size of all shards in the pool, including parity.
+    /// The size of all shards, including parity.
     pub stored_bytes: u64,
     /// The current layout.
     pub before: LayoutSummary,
@@ -80,6 +77,10 @@ pub struct LayoutPlan {
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct LayoutSummary {
+    /// The number of drives that store each object.
+    pub width: u8,
+    /// How many of them store parity, in the `STANDARD` storage class.
+    pub parity: u8,
     /// The size of the objects that fit, without parity.
     pub usable_bytes: u64,
     /// How many nodes may fail.
@@ -112,20 +113,23 @@ pub struct PlannedDrive {
     pub positions_before: usize,
     /// The positions that it holds afterwards.
     pub positions_after: usize,
-    /// The space that is still free when the pool is full, or 0 if that is under 5% of the drive.
+    /// The space that is still free when the deployment is full, or 0 if that is under 5% of the drive.
     pub unusable_bytes: u64,
 }
 
-/// The state of a pool's layout. `GET layout/status` returns one for each pool in use.
+/// Response of `GET layout/status`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct LayoutStatus {
-    /// The pool number.
-    pub pool: u16,
     /// The number of drives that store each object.
     pub width: u8,
-    /// Whether all moves are complete, and all draining drives are safe to unplug.
+    /// How many of them store parity, in the `STANDARD` storage class.
+    pub parity: u8,
+    /// Present until a change to `width` is complete.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub width_change: Option<WidthChange>,
+    /// Whether all data has moved, and all draining drives are safe to unplug.
     pub settled: bool,
     /// The positions that have yet to move.
     pub pending_moves: u64,
@@ -147,6 +151,25 @@ pub struct LayoutStatus {
     pub drives: Vec<LayoutDrive>,
 }
 
+/// The progress of a change of width.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+#[serde(default, rename_all = "camelCase")]
+pub struct WidthChange {
+    /// The width of the objects that have not been rewritten yet.
+    pub previous_width: u8,
+    /// How many of the 1,024 slots may still have such objects.
+    pub pending_slots: u64,
+    /// The number of objects rewritten.
+    pub moved_objects: u64,
+    /// Their size, without parity.
+    pub moved_bytes: u64,
+    /// The size of all objects, without parity.
+    pub total_bytes: u64,
+    /// Whether this reverses a cancelled change.
+    pub cancelled: bool,
+}
+
 /// A drive in a layout.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
@@ -166,7 +189,8 @@ pub struct LayoutDrive {
     pub lost: bool,
     /// Whether its node reports that it responds.
     pub online: bool,
-    /// The number of slots of which it stores a part.
+    /// The number of slots of which it stores a part. During a change of width, the sum for both
+    /// widths.
     pub positions: usize,
     /// The number of slots that have moved away, but whose data it has not deleted yet.
     pub released_slots: usize,

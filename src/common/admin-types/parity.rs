@@ -23,13 +23,11 @@ impl ClassParity {
     }
 }
 
-/// A pool in the response of `GET parity/status`.
+/// Response of `GET parity/status`.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct ParityStatus {
-    /// The pool number.
-    pub pool: u16,
     /// The parity of new objects on the responding node.
     pub configured: ClassParity,
     /// The parity that `parity/apply` last requested.
@@ -44,13 +42,11 @@ pub struct ParityStatus {
     pub failed_versions: u64,
 }
 
-/// A pool in the response of `POST parity/apply`. The sizes are estimates.
+/// Response of `POST parity/apply`. The sizes are estimates.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct ParityPlan {
-    /// The pool number.
-    pub pool: u16,
     /// The parity that all versions get.
     pub parity: ClassParity,
     /// Whether versions may have been written with a higher setting.

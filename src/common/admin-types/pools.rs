@@ -1,4 +1,6 @@
-//! Decommissioning, abandoning and rebalancing pools. Sizes are in bytes.
+//! MinIO's documents for decommissioning and rebalancing. Sizes are in bytes.
+//!
+//! Sarsen reports each drive group as a pool: the drives of one argument, or of one `layout add`.
 
 use serde::{Deserialize, Serialize};
 
@@ -9,9 +11,9 @@ use serde::{Deserialize, Serialize};
 pub struct PoolStatus {
     /// The pool number, counted from 0.
     pub id: u16,
-    /// The drive pattern on the server's command line.
+    /// The drive pattern with which it was added.
     pub cmdline: String,
-    /// Slots, phase and progress as one line. Not in MinIO.
+    /// Phase and progress as one line. Not in MinIO.
     pub summary: Option<String>,
     /// When this response was built.
     pub last_update: String,
@@ -47,7 +49,7 @@ pub struct DecommissionProgress {
     pub objects_decommissioned: u64,
     /// Their size.
     pub bytes_decommissioned: u64,
-    /// Whether the pool is empty.
+    /// Whether all of its drives are safe to unplug.
     pub complete: bool,
     /// Whether it was cancelled. Only in MinIO.
     #[serde(skip_serializing)]
@@ -55,15 +57,6 @@ pub struct DecommissionProgress {
     /// Whether it failed. Only in MinIO.
     #[serde(skip_serializing)]
     pub failed: bool,
-}
-
-/// Response of `GET pools/abandon`. Not in MinIO.
-#[derive(Debug, Default, Serialize, Deserialize)]
-#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
-#[serde(default)]
-pub struct AbandonPreview {
-    /// What `POST pools/abandon` would lose, as lines of text for the operator.
-    pub loss: String,
 }
 
 /// Response of `POST rebalance/start`.
@@ -99,11 +92,11 @@ pub struct PoolRebalance {
     pub status: String,
     /// The used fraction of its space, from 0 to 1.
     pub used: f64,
-    /// The data moved out of it.
+    /// The progress of the whole layout.
     pub progress: RebalanceProgress,
 }
 
-/// The data moved out of a pool.
+/// The data moved. Objects and versions are counted only in a change of width.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default)]

@@ -89,12 +89,11 @@ table! {
         COMMENT from target;
     }
 
-    pub mod pools = Startup("", "the layout of new pools") {
-        /// Drives per erasure set. An existing set cannot be resized.
+    pub mod erasure = Startup("", "the initial layout") {
+        /// Drives that store each object in a new deployment. To change it later, use
+        /// [`admin layout`](../operate/layout.md).
         ERASURE_SET_DRIVE_COUNT: usize = number!().expecting("a number of drives"),
             unset("derived from the drive list");
-        /// Same as `--allow-weaker-pool`.
-        ALLOW_WEAKER_POOL: bool = switch(), default("off");
     }
 
     pub mod heal = Runtime("heal", "scrub frequency") {

@@ -1,32 +1,58 @@
 //! Slots, epochs and sequence numbers, which order changes without relying on wall clocks.
 
 use std::fmt;
+use std::ops::Range;
 
 use uuid::Uuid;
 
 use crate::id::{IdError, parse_uuid};
 
 /// One of [`Slot::COUNT`] hash partitions of the key space. Leases are granted per slot.
+///
+/// In requests to a drive, a slot is qualified by a namespace (decision 0106). Slots of different
+/// namespaces are unequal, and sort by namespace first. Everywhere else the namespace is 0.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Slot(u16);
 
 impl Slot {
     /// Total number of slots.
     pub const COUNT: u16 = 1024;
+    /// Total number of namespaces.
+    pub const NAMESPACES: u16 = 64;
 
-    /// Returns the slot with this number, modulo [`Slot::COUNT`].
+    /// Returns the slot with this number, modulo [`Slot::COUNT`], in namespace 0.
     pub fn new(number: u16) -> Self {
         Self(number % Self::COUNT)
     }
 
     /// Returns the slot number, which is less than [`Slot::COUNT`].
     pub fn number(self) -> u16 {
-        self.0
+        self.0 % Self::COUNT
     }
 
     /// Returns the slot number for use as an array index.
     pub fn index(self) -> usize {
-        usize::from(self.0)
+        usize::from(self.number())
+    }
+
+    /// Returns the slot with the same number in `namespace`, modulo [`Slot::NAMESPACES`].
+    pub fn in_namespace(self, namespace: u16) -> Self {
+        Self(namespace % Self::NAMESPACES * Self::COUNT + self.number())
+    }
+
+    /// Returns the namespace.
+    pub fn namespace(self) -> u16 {
+        self.0 / Self::COUNT
+    }
+
+    /// Returns the form that drives store: the namespace (6 bits), then the number (10 bits).
+    pub fn to_stored(self) -> u16 {
+        self.0
+    }
+
+    /// The inverse of [`Slot::to_stored`].
+    pub fn from_stored(stored: u16) -> Self {
+        Self(stored)
     }
 }
 
@@ -112,13 +138,22 @@ impl fmt::Debug for SequenceNumber {
     }
 }
 
-/// Identifies a bucket by a random number.
+/// Identifies a bucket by a random number of 56 bits. Drives store a namespace in the top byte.
 ///
 /// A bucket that is deleted and re-created gets a new ID, so its old records never become visible.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct BucketId(u64);
 
 impl BucketId {
+    /// The numbers that a bucket can have. 0 stands for no bucket, and the highest number of 56
+    /// bits is left for the exclusive end of ranges.
+    pub const RANGE: Range<u64> = 1..(1 << 56) - 1;
+
+    /// Derives the ID of a new bucket from a random number.
+    pub fn from_random(random: u64) -> Self {
+        Self((random >> 8).clamp(Self::RANGE.start, Self::RANGE.end - 1))
+    }
+
     /// Returns the number that prefixes every index key of the bucket.
     pub fn as_u64(self) -> u64 {
         self.0
@@ -193,6 +228,24 @@ mod tests {
         }
         for seq in ascending {
             assert_eq!(SequenceNumber::from_bytes(seq.to_bytes()), seq);
+        }
+    }
+
+    #[test]
+    fn namespace_changes_identity_and_order_but_not_number() {
+        let plain = Slot::new(1023);
+        let slot = plain.in_namespace(5).in_namespace(63);
+        assert_eq!((slot.namespace(), slot.index()), (63, 1023));
+        assert_eq!(slot.to_stored(), u16::MAX);
+        assert_eq!(Slot::from_stored(1 << 10 | 7), Slot::new(7).in_namespace(1));
+        assert_eq!(slot.in_namespace(0), plain);
+        assert!(plain < Slot::new(0).in_namespace(1));
+    }
+
+    #[test]
+    fn new_bucket_ids_are_in_range() {
+        for random in [0, 255, 1 << 63, u64::MAX] {
+            assert!(BucketId::RANGE.contains(&BucketId::from_random(random).as_u64()));
         }
     }
 

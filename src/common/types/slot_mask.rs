@@ -4,7 +4,7 @@ use crate::Slot;
 
 const WORDS: usize = Slot::COUNT as usize / 64;
 
-/// A set of slots.
+/// A set of slot numbers. It ignores namespaces.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct SlotMask([u64; WORDS]);
 

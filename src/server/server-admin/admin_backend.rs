@@ -6,6 +6,7 @@
 mod advisor;
 mod damage;
 mod diagnostics;
+mod drive_groups;
 mod events;
 mod fault_map;
 mod heal;
@@ -18,7 +19,6 @@ mod lifecycle_preview;
 mod metrics;
 mod node_ca;
 mod parity;
-mod pools;
 mod providers;
 mod public_buckets;
 mod service;
@@ -183,7 +183,18 @@ impl Deployment for ClusterAdmin {
 
     fn validate_settings(&self, settings: &Settings) -> Result<(), String> {
         let checked = self.config.validate_settings(settings);
-        let all = checked.map_err(|error| error.to_string())?.webhooks;
+        let Config {
+            parity,
+            webhooks: all,
+            ..
+        } = checked.map_err(|error| error.to_string())?;
+        // A parity that is already in effect must not block changes to other settings.
+        if parity != self.node.store.parity() {
+            let layout = &self.node.cluster_state.view().layout;
+            let standard = parity.standard.or(Some(layout.parity.into()));
+            placement::StorageClasses::new(layout.width.into(), standard, parity.reduced)
+                .map_err(|error| error.to_string())?;
+        }
         all.audit.iter().chain(&all.log).try_for_each(|webhook| {
             Outboxes::check(webhook, &all.ca_paths)
                 .map_err(|error| format!("{}: {error}", webhook.name))
@@ -249,17 +260,18 @@ async fn dispatch(
         NodeOp::ForceUnlock(paths) => service::force_unlock(&paths, admin, ctx).await,
         NodeOp::TopLocks(count_max) => service::top_locks(count_max, admin, ctx).await,
         NodeOp::Layout(op) => layouts::handle(op, admin, ctx).await,
-        NodeOp::ParityStatus => parity::status(&admin.node, ctx),
+        NodeOp::ParityStatus => parity::status(&admin.node),
         NodeOp::ApplyParity { dry_run: true, .. } => parity::preview(&admin.node, ctx).await,
         NodeOp::ApplyParity { force, .. } => parity::apply(force, &admin.node, ctx).await,
-        NodeOp::ListPools => pools::list(admin, ctx),
-        NodeOp::PoolStatus(pool) => pools::status(&pool, admin, ctx),
-        NodeOp::Decommission(pool, drain) => pools::decommission(&pool, drain, admin, ctx).await,
-        NodeOp::PreviewAbandon(pool) => pools::preview_abandon(&pool, admin, ctx).await,
-        NodeOp::AbandonPool(pool) => pools::abandon(&pool, admin, ctx).await,
-        NodeOp::StartRebalance => pools::start_rebalance(ctx).await,
-        NodeOp::RebalanceStatus => pools::rebalance_status(admin, ctx),
-        NodeOp::StopRebalance => pools::stop_rebalance(ctx).await,
+        NodeOp::ListPools => drive_groups::list(admin, ctx),
+        NodeOp::PoolStatus(name) => drive_groups::status(&name, admin, ctx),
+        NodeOp::Decommission(names, true) => drive_groups::decommission(&names, admin, ctx).await,
+        NodeOp::Decommission(names, false) => {
+            drive_groups::cancel_decommission(&names, admin, ctx).await
+        }
+        NodeOp::StartRebalance => drive_groups::start_rebalance(admin, ctx).await,
+        NodeOp::RebalanceStatus => drive_groups::rebalance_status(admin, ctx),
+        NodeOp::StopRebalance => drive_groups::stop_rebalance(ctx).await,
         NodeOp::RotateNodeCa { revoke_sessions } => {
             node_ca::rotate(revoke_sessions, admin, ctx).await
         }

@@ -243,26 +243,21 @@ fn check_redundancy(facts: &Facts, findings: &mut Findings) {
         |heal| heal.unhealed,
     );
 
-    // Pools are counted from 1, as in the fault-tolerance map.
-    let number = |index: &u16| (u32::from(*index) + 1).to_string();
-    for (pool, missing) in &facts.missing_shards {
-        let subject = format!("pool {}", number(pool));
-        let message =
-            format!("{subject}: some objects lack {missing} of their shards on online drives");
-        findings.add(Check::ObjectsDegraded, &subject, message);
+    if let missing @ 1.. = facts.missing_shards {
+        let message = format!("some objects lack {missing} of their shards on online drives");
+        findings.add(Check::ObjectsDegraded, "layout", message);
     }
-    for (pool, parity) in &facts.parities {
-        if let Some(lowest) = facts.reduced_parities.get(pool) {
-            let condition = format!(
-                "some objects are stored with EC:{lowest}, which limits the tolerance of reads; \
-                 new STANDARD objects get EC:{parity}"
-            );
-            findings.add_to_group(Check::ReducedParity, "pool", &number(pool), &condition);
-        }
-        if *parity == 0 {
-            let condition = "objects have no parity, and so no protection against a drive failure";
-            findings.add_to_group(Check::NoParity, "pool", &number(pool), condition);
-        }
+    if let Some(lowest) = facts.reduced_parity {
+        let message = format!(
+            "some objects are stored with EC:{lowest}, which limits the tolerance of reads; new \
+             STANDARD objects get EC:{}",
+            facts.parity
+        );
+        findings.add(Check::ReducedParity, "", message);
+    }
+    if facts.parity == 0 {
+        let message = "objects have no parity, and so no protection against a drive failure";
+        findings.add(Check::NoParity, "", message);
     }
     if let Some(warning) = facts.layout_warning {
         findings.add(Check::NoNodeTolerance, "", strip_remedy(warning));
@@ -317,19 +312,14 @@ fn check_layouts(facts: &Facts, findings: &mut Findings) {
             "spare space is not in use",
         );
     }
-    for (pool, report) in facts.nodes.values().flat_map(|node| &node.layouts) {
-        // Other findings count pools from 1, so this names the flag that takes the number.
-        let subject = format!("layout (--pool {pool})");
+    for report in facts.nodes.values().map(|node| &node.layout) {
         if let Some(blocker) = &report.repair_blocker {
-            let message = format!(
-                "{subject}: re-protection is blocked: {}",
-                strip_remedy(blocker)
-            );
-            findings.add(Check::ReprotectionBlocked, &subject, message);
+            let message = format!("re-protection is blocked: {}", strip_remedy(blocker));
+            findings.add(Check::ReprotectionBlocked, "", message);
         }
         if let percent @ GAIN_NOTICE_PERCENT.. = report.gain_percent {
-            let message = format!("{subject}: moving data would add {percent}% of usable capacity");
-            findings.add(Check::SpaceUnused, &subject, message);
+            let message = format!("moving data would add {percent}% of usable capacity");
+            findings.add(Check::SpaceUnused, "layout", message);
         }
     }
 }
@@ -338,10 +328,7 @@ fn check_shared_disks(facts: &Facts, findings: &mut Findings) {
     let data_disks = facts.shared_disks.iter().map(|disk| (disk, false));
     let metadata_disks = facts.shared_metadata_disks.iter().map(|disk| (disk, true));
     for (disk, is_metadata) in data_disks.chain(metadata_disks) {
-        let exceeds_parity = disk.shards.iter().any(|(pool, shards)| {
-            let parity = facts.parities.get(pool);
-            parity.is_some_and(|parity| shards > parity)
-        });
+        let exceeds_parity = disk.shards > facts.parity;
         let (check, kind) = if is_metadata {
             (Check::SharedMetadataDisk, "metadata disk")
         } else if exceeds_parity && facts.is_cluster {
@@ -357,7 +344,7 @@ fn check_shared_disks(facts: &Facts, findings: &mut Findings) {
         let drives = disk
             .drives
             .iter()
-            .filter_map(|position| facts.drives.get(position));
+            .filter_map(|number| facts.drives.get(number));
         let names = list_names(&Vec::from_iter(drives.map(|drive| drive.name.as_str())));
         let count = disk.drives.len();
         let message = format!(

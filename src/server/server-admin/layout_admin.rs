@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use admin_types::layout::{
     DomainTolerance, LayoutDrive, LayoutEdits, LayoutPlan, LayoutSummary, PlannedDrive,
 };
-use layout::{DriveRole, Edits, Facts, Labels, Layout, Preview, PreviewError, Progress, Summary};
+use layout::{
+    ArrivalPhase, DriveRole, Edits, Facts, Labels, Layout, Preview, PreviewError, Progress, Summary,
+};
 use placement::PlanError;
 
 /// The longest name of a rack or zone, as for a Kubernetes label.
@@ -13,7 +15,7 @@ const LABEL_LEN_MAX: usize = 63;
 /// The share of a drive from which its unusable space is reported.
 const UNUSABLE_NOTICE_PERCENT: u64 = 5;
 
-/// The drives of a pool that have not been removed, by number.
+/// The drives that have not been removed, by number.
 pub(crate) type Drives = BTreeMap<u16, LayoutDrive>;
 
 /// Returns the drives that `targets` name. Fails if any of them names none.
@@ -34,7 +36,7 @@ pub(crate) fn resolve_targets<'a>(
                 .filter(|(_, drive)| name == drive.node || name == normalize(&drive.endpoint));
             if name.is_empty() || matches.clone().next().is_none() {
                 return Err(format!(
-                    "the pool has no node or drive `{target}`; `sarsen admin layout status` lists them"
+                    "there is no node or drive `{target}`; `sarsen admin layout status` lists them"
                 ));
             }
             found.extend(matches.map(|(number, _)| number));
@@ -98,7 +100,7 @@ pub(crate) fn resolve_edits(
     let mut edits = Edits {
         drain: resolve_targets(&request.drain, drives)?,
         undrain: resolve_targets(&request.undrain, drives)?,
-        labels: BTreeMap::new(),
+        ..Edits::default()
     };
     if !edits.drain.is_disjoint(&edits.undrain) {
         return Err("a drive is named by both --drain and --undrain; choose one".to_owned());
@@ -139,16 +141,16 @@ pub(crate) fn describe_error(error: PreviewError, layout: &Layout, drives: &Driv
 
 /// Describes a plan. `reduced_parity` is the lowest stored parity, if it is below that of the class.
 pub(crate) fn describe_plan(
-    pool: u16,
     preview: &Preview,
     facts: &Facts,
     drives: &Drives,
     reduced_parity: Option<usize>,
 ) -> LayoutPlan {
     let Preview {
-        schedule,
+        progress,
         before,
         after,
+        ..
     } = preview;
     let planned = drives.iter().filter_map(|(number, drive)| {
         let at = usize::from(*number);
@@ -166,7 +168,9 @@ pub(crate) fn describe_plan(
     if preview.lowers_tolerance() {
         warnings.push("this plan lowers fault tolerance".to_owned());
     }
-    if let Some(lowest) = reduced_parity {
+    if let Some(lowest) = reduced_parity
+        && before.geometry == after.geometry
+    {
         let parity = facts.geometry.parity();
         warnings.push(format!(
             "the tolerance shown is for EC:{parity}, but some objects are stored with EC:{lowest} \
@@ -183,9 +187,8 @@ pub(crate) fn describe_plan(
         )
     }));
     LayoutPlan {
-        pool,
-        moves: schedule.progress.moves,
-        bytes_to_move: schedule.progress.bytes,
+        moves: progress.moves,
+        bytes_to_move: progress.bytes,
         stored_bytes: facts.shard_bytes.iter().sum::<u64>() * facts.geometry.drives() as u64,
         before: describe_summary(before),
         after: describe_summary(after),
@@ -200,7 +203,10 @@ fn describe_summary(summary: &Summary) -> LayoutSummary {
         reads: level.reads,
         writes: level.writes,
     });
+    let narrow = |shards| u8::try_from(shards).unwrap_or(u8::MAX);
     LayoutSummary {
+        width: narrow(summary.geometry.drives()),
+        parity: narrow(summary.geometry.parity()),
         usable_bytes: summary.capacity.usable_bytes,
         nodes,
         racks,
@@ -208,10 +214,11 @@ fn describe_summary(summary: &Summary) -> LayoutSummary {
     }
 }
 
-/// Returns whether no move is pending or still to be planned, and drained drives may be unplugged.
+/// Returns whether no data has yet to move, and drained drives may be unplugged.
 pub(crate) fn is_settled(layout: &Layout, drives: &Drives) -> bool {
     let mut entries = (0..).zip(&layout.drives).zip(layout.position_counts());
-    layout.pending_moves() == 0
+    layout.previous.is_none()
+        && layout.pending_moves() == 0
         && entries.all(|((number, entry), positions)| match entry.role {
             DriveRole::Draining => drives
                 .get(&number)
@@ -221,6 +228,7 @@ pub(crate) fn is_settled(layout: &Layout, drives: &Drives) -> bool {
 }
 
 /// Returns the drives that pending moves need: the targets, and the other drives of their rows.
+/// A change of width needs all drives.
 pub(crate) fn drives_needed_by_moves(layout: &Layout) -> BTreeSet<u16> {
     let mut needed = BTreeSet::new();
     for row in &layout.rows {
@@ -229,18 +237,87 @@ pub(crate) fn drives_needed_by_moves(layout: &Layout) -> BTreeSet<u16> {
             needed.extend(row.moves.iter().map(|planned| planned.target));
         }
     }
+    if layout.previous.is_some() {
+        needed.extend(layout.holders());
+    }
     needed.retain(|drive| layout.drive(*drive).is_some_and(|entry| !entry.is_lost));
     needed
 }
 
-/// Extrapolates the mean rate of a plan. Returns `None` before its first and after its last move.
-pub(crate) fn estimate_seconds_left(progress: Progress, pending: u64, now_ms: u64) -> Option<u64> {
-    let done = progress
-        .moves
-        .checked_sub(pending)
-        .filter(|_| pending > 0)?;
-    let elapsed_ms = now_ms.checked_sub(progress.started_ms)?;
-    Some(elapsed_ms.saturating_mul(pending).checked_div(done)? / 1000)
+/// Returns the nodes that must store the layout before a lost position can be rebuilt.
+pub(crate) fn nodes_needed_to_seal(layout: &Layout) -> BTreeSet<u64> {
+    let mut nodes = BTreeSet::new();
+    for row in &layout.rows {
+        let arrivals = row.arrivals.values();
+        for arrival in arrivals.filter(|arrival| arrival.phase == ArrivalPhase::Sealing) {
+            let drives = row.drives.iter().chain(arrival.sources.keys());
+            let behind = drives
+                .filter_map(|drive| layout.drive(*drive))
+                .filter(|entry| {
+                    let stored = layout.stored.get(&entry.node);
+                    entry.role != DriveRole::Removed
+                        && stored.is_none_or(|(_, revision)| *revision < arrival.since)
+                });
+            nodes.extend(behind.map(|entry| entry.node));
+        }
+    }
+    nodes
+}
+
+/// Returns the draining drives that a slot still needs.
+pub(crate) fn unfinished_drains(layout: &Layout) -> BTreeSet<u16> {
+    layout
+        .present_drives()
+        .filter(|(drive, entry)| entry.role == DriveRole::Draining && layout.needs_drive(*drive))
+        .map(|(drive, _)| drive)
+        .collect()
+}
+
+/// Returns whether the running plan empties some of `drives`, and can be cancelled without ending an
+/// unrelated drain or change of width.
+pub(crate) fn is_plan_for_drain(layout: &Layout, drives: &BTreeSet<u16>) -> bool {
+    let unfinished = unfinished_drains(layout);
+    let is_omitted = || {
+        layout
+            .rows
+            .iter()
+            .flat_map(|row| &row.drives)
+            .all(|drive| !drives.contains(drive))
+    };
+    !unfinished.is_empty()
+        && unfinished.is_subset(drives)
+        && layout
+            .previous
+            .as_ref()
+            .is_none_or(|previous| !previous.is_cancelled && is_omitted())
+}
+
+/// Extrapolates the mean rate of the running plan, given the size of all objects. Returns `None`
+/// before its first and after its last move.
+pub(crate) fn estimate_seconds_left(
+    layout: &Layout,
+    object_bytes: u64,
+    now_ms: u64,
+) -> Option<u64> {
+    let Progress {
+        started_ms,
+        moves,
+        bytes,
+        ..
+    } = layout.progress;
+    let pending = layout.pending_moves() as u64;
+    let (done, left) = match &layout.previous {
+        None => (moves.checked_sub(pending)?, pending),
+        // A cancellation or a later plan has replaced the start time.
+        Some(_) if moves > 0 || bytes == 0 => return None,
+        Some(previous) => (
+            previous.moved.bytes,
+            object_bytes.checked_sub(previous.moved.bytes)?,
+        ),
+    };
+    let elapsed_ms = now_ms.checked_sub(started_ms).filter(|_| left > 0)?;
+    let left_ms = (u128::from(elapsed_ms) * u128::from(left)).checked_div(done.into())?;
+    u64::try_from(left_ms / 1000).ok()
 }
 
 #[cfg(test)]
@@ -248,18 +325,18 @@ mod tests {
     use super::*;
 
     /// Returns two nodes with two drives each.
-    fn pool() -> (Layout, Drives) {
+    fn deployment() -> (Layout, Drives) {
         let drives = [("a1", 1), ("a1", 2), ("a2", 1), ("a2", 2)].map(|(host, path)| LayoutDrive {
             endpoint: format!("https://{host}:9000/d{path}"),
             node: format!("{host}:9000"),
             ..LayoutDrive::default()
         });
-        (Layout::new(2, [1, 1, 2, 2]), (0..).zip(drives).collect())
+        (Layout::new(2, 1, [1, 1, 2, 2]), (0..).zip(drives).collect())
     }
 
     #[test]
     fn targets_name_nodes_or_drives_and_must_all_exist() {
-        let resolve = |target: &str| resolve_targets([&target.to_owned()], &pool().1).ok();
+        let resolve = |target: &str| resolve_targets([&target.to_owned()], &deployment().1).ok();
         assert_eq!(resolve("a2:9000"), Some([2, 3].into()));
         assert_eq!(resolve("https://a{1...2}:9000/d2/"), Some([1, 3].into()));
         for unknown in ["", "/d1", "a1:900", "a{1...3}:9000"] {
@@ -291,7 +368,7 @@ mod tests {
 
     #[test]
     fn invalid_or_contradictory_labels_are_rejected() {
-        let (layout, drives) = pool();
+        let (layout, drives) = deployment();
         let resolve = |labels: [(&str, &str); 2]| {
             let labels = labels.map(|(node, text)| (node.into(), text.into())).into();
             let request = LayoutEdits {
@@ -313,7 +390,7 @@ mod tests {
 
     #[test]
     fn layout_is_not_settled_until_lost_and_draining_drives_are_unneeded() {
-        let (mut layout, mut drives) = pool();
+        let (mut layout, mut drives) = deployment();
         assert!(is_settled(&layout, &drives));
         layout.drives[3].is_lost = true;
         assert!(!is_settled(&layout, &drives));
@@ -332,12 +409,49 @@ mod tests {
 
     #[test]
     fn time_left_is_known_only_in_mid_plan() {
-        let progress = Progress {
-            moves: 4,
-            ..Progress::default()
-        };
-        let estimates =
-            [5, 4, 3, 0].map(|pending| estimate_seconds_left(progress, pending, 10_000));
+        let (mut layout, _) = deployment();
+        layout.progress.moves = 4;
+        let estimates = [5, 4, 3, 0].map(|pending| {
+            layout.rows[0].moves = vec![(0, 0, 2).into(); pending];
+            estimate_seconds_left(&layout, 0, 10_000)
+        });
         assert_eq!(estimates, [None, None, Some(30), None]);
+        (layout.progress.moves, layout.progress.bytes) = (0, 1);
+        layout
+            .previous
+            .insert(layout::Previous::default())
+            .moved
+            .bytes = 100;
+        assert_eq!(estimate_seconds_left(&layout, 300, 10_000), Some(20));
+    }
+
+    #[test]
+    fn cancelling_a_drain_spares_other_drains_and_unrelated_changes_of_width() {
+        let (mut layout, drives) = deployment();
+        assert!(!is_plan_for_drain(&layout, &[2, 3].into()));
+        layout.previous = Some(layout::Previous {
+            rows: layout.rows.clone(),
+            ..layout::Previous::default()
+        });
+        assert!(!is_settled(&layout, &drives));
+        layout.drives[2].role = DriveRole::Draining;
+        layout.drives[3].role = DriveRole::Draining;
+        assert!(!is_plan_for_drain(&layout, &[2, 3].into()));
+        layout.rows = Layout::new(2, 1, [1, 1]).rows;
+        assert!(is_plan_for_drain(&layout, &[2, 3].into()));
+        assert!(!is_plan_for_drain(&layout, &[3].into()));
+    }
+
+    #[test]
+    fn sealing_waits_for_nodes_that_have_not_stored_the_arrival() {
+        let (mut layout, _) = deployment();
+        let arrival = layout::Arrival {
+            since: 5,
+            phase: ArrivalPhase::Sealing,
+            sources: [(2, false)].into(),
+        };
+        layout.rows[0].arrivals.insert(0, arrival);
+        layout.stored = [(1, (0, 5)), (2, (0, 4))].into();
+        assert_eq!(nodes_needed_to_seal(&layout), [2].into());
     }
 }

@@ -14,7 +14,7 @@ mod layout_admin;
 mod node_admin;
 pub mod operator;
 pub mod operator_client;
-mod pool_admin;
 pub mod setup_file;
 mod speedtest;
 pub mod update;
+mod width_admin;

@@ -67,10 +67,8 @@ async fn execute(
             let report = report.map_err(|error| format!("heal request failed: {error:?}"))?;
             Response::Heal(to_document(&report)?)
         }
-        Request::CheckShardFiles(request) => {
-            let pool = decode(request.pool)?;
-
-            node.store.healer().request_full_file_check(pool);
+        Request::CheckShardFiles(_) => {
+            node.store.healer().request_full_file_check();
             Response::CheckShardFiles(Empty {})
         }
         Request::PollEvents(pb::PollEventsRequest { feed_id, filter }) => {

@@ -55,9 +55,7 @@ pub enum LossConsent {
 pub enum RecoveryMode {
     /// All of it is taken as current.
     Normal,
-    /// The placement of objects may be outdated, so both pools are searched.
-    SearchBothPools,
-    /// In addition, all drives count toward quorum as they are, even if they are stale.
+    /// All drives count toward quorum as they are, even if they are stale.
     AcceptStaleDrives,
 }
 
@@ -131,15 +129,14 @@ pub fn read(
             common,
             ClusterStateFlags::Recover {
                 accept_stale_drives,
-                search_both_pools,
                 accept_data_loss,
                 server,
             },
         ) => {
-            let recovery = match (accept_stale_drives, search_both_pools) {
-                (true, _) => RecoveryMode::AcceptStaleDrives,
-                (false, true) => RecoveryMode::SearchBothPools,
-                (false, false) => RecoveryMode::Normal,
+            let recovery = if accept_stale_drives {
+                RecoveryMode::AcceptStaleDrives
+            } else {
+                RecoveryMode::Normal
             };
             Command::Recover(
                 offline_config(common, server, &vars)?,

@@ -1,39 +1,32 @@
-//! Expands the drive arguments into pools, erasure sets and nodes.
+//! Expands the drive arguments into groups of drives and their nodes.
 
 use std::path::{Component, Path, PathBuf};
 
-use placement::{Parity, StorageClasses, drives_per_node, expand_drives, parse_pools};
+use placement::{ConfiguredParity, expand_drives, parse_groups};
 use settings::Key;
-use settings::table::{general, pools, storage_class};
+use settings::table::{erasure, general, storage_class};
 use types::NodeId;
 
+use crate::Config;
 use crate::error::Error;
 use crate::nodes::{Endpoint, NodeAddress, Nodes, Scheme, is_url};
 use crate::tls::Tls;
 use crate::variables::Variables;
 
-/// Drives that were added together.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Pool {
-    /// The pool number: from 0 in argument order, unless another number was assigned earlier.
-    pub number: u16,
-    /// The command-line arguments that define the pool, verbatim.
-    pub args: String,
-    /// The erasure sets in order, each with its drives in order.
-    pub sets: Vec<Vec<Endpoint>>,
-    /// The parity of each storage class on sets of this size.
-    pub classes: StorageClasses,
-    /// The most drives that one node had in a set when the pool was created. It determines the
-    /// default parity.
-    pub node_drives_max: usize,
-    /// Why the arguments cannot define a pool. They may still name drives of an existing one.
-    pub problem: Option<String>,
+/// The drives of one pattern, or of adjacent plain paths.
+pub type DriveGroup = placement::DriveGroup<Endpoint>;
+
+impl Config {
+    /// Returns the drives that the arguments name.
+    pub fn drives(&self) -> impl Iterator<Item = &Endpoint> {
+        self.drive_groups.iter().flat_map(|group| &group.drives)
+    }
 }
 
-/// The pools and the nodes that hold their drives.
+/// The groups and the nodes that hold their drives.
 #[derive(Debug)]
 pub(crate) struct Drives {
-    pub(crate) pools: Vec<Pool>,
+    pub(crate) groups: Vec<DriveGroup>,
     /// Ordered by node ID, from 1. Empty if all drives are local directories.
     pub(crate) nodes: Vec<NodeAddress>,
 }
@@ -50,64 +43,26 @@ pub(crate) fn read(
 ) -> Result<Drives, Error> {
     let arguments = effective_arguments(vars, arguments, warnings);
     check_not_mixed(&arguments)?;
-    let set_drives = vars.optional(&pools::ERASURE_SET_DRIVE_COUNT)?;
-    let pools = parse_arguments(&arguments, set_drives)?;
-    let (standard, reduced) = parities(vars)?;
+    let set_drives = vars.optional(&erasure::ERASURE_SET_DRIVE_COUNT)?;
     let mut nodes = Nodes::default();
-    let mut endpoint = |drive: &String| parse_endpoint(drive, &mut nodes, port);
-    let pools = (0..).zip(pools).map(|(number, (pool, mut problem))| {
-        let set = |set: &Vec<String>| set.iter().map(&mut endpoint).collect();
-        let sets = pool.sets.iter().map(set).collect::<Result<Vec<_>, _>>()?;
-        let node_drives_max = node_drives_max(&sets);
-        let classes = |standard, reduced| {
-            StorageClasses::for_node_layout(pool.set_drives(), node_drives_max, standard, reduced)
-        };
-        let classes = classes(standard, reduced).or_else(|error| {
-            problem.get_or_insert(error.to_string());
-            classes(None, None)
-        })?;
-        Ok(Pool {
-            number,
-            args: pool.arguments,
-            sets,
-            classes,
-            node_drives_max,
-            problem,
-        })
-    });
-    let pools: Vec<Pool> = pools.collect::<Result<_, Error>>()?;
+    let mut groups = Vec::new();
+    for group in parse_groups(&arguments, set_drives)? {
+        let drives = group
+            .drives
+            .iter()
+            .map(|drive| parse_endpoint(drive, &mut nodes, port));
+        groups.push(DriveGroup {
+            drives: drives.collect::<Result<_, _>>()?,
+            args: group.args,
+            width: group.width,
+            problem: group.problem,
+        });
+    }
     let nodes = nodes.into_addresses();
     check_scheme(&nodes, tls)?;
-    check_not_nested(&pools, &nodes)?;
-    warnings.extend(shared_directory_warning(&pools, &nodes));
-    warnings.extend(single_node_dependency_warning(&pools, &nodes));
-    Ok(Drives { pools, nodes })
-}
-
-/// Parses the arguments into pools, each with its [`Pool::problem`].
-fn parse_arguments(
-    arguments: &[String],
-    set_drives: Option<usize>,
-) -> Result<Vec<(placement::Pool, Option<String>)>, placement::Error> {
-    use placement::Error::{MixedArguments, SetSize};
-    match parse_pools(arguments, set_drives) {
-        Ok(pools) => return Ok(pools.into_iter().map(|pool| (pool, None)).collect()),
-        Err(MixedArguments | SetSize { .. }) => {}
-        Err(error) => return Err(error),
-    }
-    let is_plain = |argument: &String| !argument.contains('{');
-    let mut parsed = Vec::new();
-    for group in arguments.chunk_by(|one, next| is_plain(one) && is_plain(next)) {
-        let pools = if parsed.is_empty() || !group.iter().any(is_plain) {
-            parse_pools(group, set_drives)
-        } else {
-            Err(MixedArguments)
-        };
-        let problem = pools.as_ref().err().map(ToString::to_string);
-        let pools = pools.or_else(|_| parse_pools(group, None))?;
-        parsed.extend(pools.into_iter().map(|pool| (pool, problem.clone())));
-    }
-    Ok(parsed)
+    check_not_nested(&groups, &nodes)?;
+    warnings.extend(shared_directory_warning(&groups, &nodes));
+    Ok(Drives { groups, nodes })
 }
 
 /// Parses drives that an operator adds to a running deployment: URLs or absolute paths, with
@@ -145,14 +100,8 @@ pub(crate) fn configured_paths(vars: &Variables, port: u16) -> Vec<PathBuf> {
     paths
 }
 
-/// Returns the most drives that one node has in any of these sets.
-fn node_drives_max(sets: &[Vec<Endpoint>]) -> usize {
-    let counts = |set: &Vec<Endpoint>| drives_per_node(set.iter().map(|drive| drive.node));
-    sets.iter().flat_map(counts).max().unwrap_or(0)
-}
-
 /// Returns the configured parity of `STANDARD` and `REDUCED_REDUNDANCY`.
-pub(crate) fn parities(vars: &Variables) -> Result<(Option<Parity>, Option<Parity>), Error> {
+pub(crate) fn read_parity(vars: &Variables) -> Result<ConfiguredParity, Error> {
     let parity = |key: &Key| match vars.value(key) {
         Some(setting) => setting
             .value
@@ -161,10 +110,10 @@ pub(crate) fn parities(vars: &Variables) -> Result<(Option<Parity>, Option<Parit
             .map_err(|error: placement::Error| setting.error(error.to_string())),
         None => Ok(None),
     };
-    Ok((
-        parity(&storage_class::STANDARD)?,
-        parity(&storage_class::RRS)?,
-    ))
+    Ok(ConfiguredParity {
+        standard: parity(&storage_class::STANDARD)?,
+        reduced: parity(&storage_class::RRS)?,
+    })
 }
 
 fn effective_arguments(
@@ -213,10 +162,8 @@ fn lacks_scheme(argument: &str) -> bool {
     }
     let (host, path) = argument.split_once('/').unwrap_or((argument, ""));
     let is_absent = || {
-        parse_pools(&[host.to_owned()], None).is_ok_and(|pools| {
-            let mut names = pools.iter().flat_map(|pool| &pool.sets).flatten();
-            !names.any(|name| Path::new(name).exists())
-        })
+        expand_drives(&[host.to_owned()])
+            .is_ok_and(|names| !names.iter().any(|name| Path::new(name).exists()))
     };
     host.contains(':') || (host.contains('.') && !path.is_empty() && is_absent())
 }
@@ -281,15 +228,14 @@ fn display_name(endpoint: &Endpoint, nodes: &[NodeAddress]) -> String {
     }
 }
 
-fn endpoints(pools: &[Pool]) -> Vec<&Endpoint> {
-    let sets = pools.iter().flat_map(|pool| &pool.sets);
-    sets.flatten().collect()
+fn endpoints(groups: &[DriveGroup]) -> Vec<&Endpoint> {
+    groups.iter().flat_map(|group| &group.drives).collect()
 }
 
 /// Rejects duplicate and nested drives: they would share a disk, and the outer one would contain
 /// foreign files.
-fn check_not_nested(pools: &[Pool], nodes: &[NodeAddress]) -> Result<(), Error> {
-    let mut endpoints = endpoints(pools);
+fn check_not_nested(groups: &[DriveGroup], nodes: &[NodeAddress]) -> Result<(), Error> {
+    let mut endpoints = endpoints(groups);
     // Paths sort by component, so a directory is directly followed by its descendants.
     endpoints.sort_unstable();
     for pair in endpoints.windows(2) {
@@ -310,14 +256,14 @@ fn check_not_nested(pools: &[Pool], nodes: &[NodeAddress]) -> Result<(), Error> 
 
 /// Returns a warning if two nodes on one host use the same path, which works only in separate
 /// containers.
-fn shared_directory_warning(pools: &[Pool], nodes: &[NodeAddress]) -> Option<String> {
+fn shared_directory_warning(groups: &[DriveGroup], nodes: &[NodeAddress]) -> Option<String> {
     let host = |endpoint: &Endpoint| {
         let at = usize::try_from(endpoint.node.as_u64())
             .ok()?
             .checked_sub(1)?;
         Some(nodes.get(at)?.host.as_str())
     };
-    let endpoints = endpoints(pools).into_iter();
+    let endpoints = endpoints(groups).into_iter();
     let mut hosts: Vec<_> = endpoints
         .filter_map(|endpoint| Some((host(endpoint)?, &endpoint.path, endpoint)))
         .collect();
@@ -332,42 +278,19 @@ fn shared_directory_warning(pools: &[Pool], nodes: &[NodeAddress]) -> Option<Str
     })
 }
 
-/// Returns a warning if an erasure set becomes unreadable when a single node is offline.
-fn single_node_dependency_warning(pools: &[Pool], nodes: &[NodeAddress]) -> Option<String> {
-    let numbered = (1..).map(NodeId::new).zip(nodes);
-    let mut pairs = numbered.flat_map(|node| pools.iter().map(move |pool| (node, pool)));
-    pairs.find_map(|((node, address), pool)| {
-        let geometry = pool.classes.standard;
-        let needed = geometry.read_quorum().max(geometry.data());
-        let count_on_node =
-            |set: &&Vec<Endpoint>| set.iter().filter(|drive| drive.node == node).count();
-        let set = pool
-            .sets
-            .iter()
-            .filter(|set| set.len() == geometry.drives())
-            .find(|set| set.len() - count_on_node(set) < needed);
-        set.filter(|_| nodes.len() > 1).map(|set| {
-            format!(
-                "if {address} is offline, pool {} is unreadable: the node has {} of the {} \
-                 drives of an erasure set, and reads need {needed}",
-                pool.args,
-                count_on_node(&set),
-                set.len()
-            )
-        })
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use std::collections::BTreeMap;
 
     use super::*;
 
-    fn read_line(line: &str, pairs: &[(&str, &str)]) -> Result<(Vec<Pool>, Vec<String>), String> {
+    fn read_line(
+        line: &str,
+        pairs: &[(&str, &str)],
+    ) -> Result<(Vec<DriveGroup>, Vec<String>), String> {
         let (drives, warnings) = read_drives(line, pairs, &Tls::Plain)?;
         assert_eq!(drives.nodes, []);
-        Ok((drives.pools, warnings))
+        Ok((drives.groups, warnings))
     }
 
     fn read_drives(
@@ -384,16 +307,16 @@ mod tests {
         let mut warnings = Vec::new();
         let drives = read(&vars, &arguments, 9000, tls, &mut warnings);
         let drives = drives.map_err(|error| error.to_string())?;
-        let problem = drives.pools.iter().find_map(|pool| pool.problem.clone());
-        problem.map_or(Ok((drives, warnings)), Err)
+        let problem = drives.groups.iter().find_map(|group| group.problem.clone());
+        read_parity(&vars).map_err(|error| error.to_string())?;
+        problem.map_or(Ok((drives, warnings)), |problem| Err(problem.to_string()))
     }
 
-    /// The pools as `node:path`, set by set.
+    /// The drives of each group as `node:path`.
     fn layout(drives: &Drives) -> Vec<Vec<String>> {
         let format_endpoint = |at: &Endpoint| format!("{}:{}", at.node, at.path.display());
-        let set = |set: &Vec<Endpoint>| set.iter().map(format_endpoint).collect();
-        let sets = drives.pools.iter().flat_map(|pool| &pool.sets);
-        sets.map(set).collect()
+        let format_group = |group: &DriveGroup| group.drives.iter().map(format_endpoint).collect();
+        drives.groups.iter().map(format_group).collect()
     }
 
     fn local_endpoints(paths: &[&str]) -> Vec<Endpoint> {
@@ -512,16 +435,6 @@ mod tests {
     }
 
     #[test]
-    fn warns_if_pool_depends_on_one_node() {
-        let warnings = |line| read_drives(line, &[], &Tls::Plain).unwrap().1;
-        let expected = "if b:9000 is offline, pool http://b/d{1...4} is unreadable: the node has 4 of the 4 \
-             drives of an erasure set, and reads need 2";
-        let pools = "http://n{1...4}/d{1...4} http://b/d{1...4}";
-        assert_eq!(warnings(pools), [expected]);
-        assert_eq!(warnings("http://n{1...4}/d{1...4}"), [""; 0]);
-    }
-
-    #[test]
     fn warns_if_nodes_on_one_host_share_a_path() {
         let line = "http://127.0.0.1:{9001...9004}/tmp/d{1...4}";
         let (drives, warnings) = read_drives(line, &[], &Tls::Plain).unwrap();
@@ -567,10 +480,6 @@ mod tests {
                 "SARSEN_STORAGE_CLASS_STANDARD: invalid storage class \"EC4\": write EC:n, where n is the number of parity drives",
             ),
             (
-                ("MINIO_STORAGE_CLASS_STANDARD", "EC:3"),
-                "storage class EC:3: a set of 4 drives takes at most EC:2",
-            ),
-            (
                 ("MINIO_ERASURE_SET_DRIVE_COUNT", "x"),
                 "MINIO_ERASURE_SET_DRIVE_COUNT: \"x\" is not a number of drives",
             ),
@@ -590,7 +499,7 @@ mod tests {
 
     #[test]
     fn variables_replace_the_drives_of_the_command_line() {
-        let (pools, warnings) =
+        let (groups, warnings) =
             read_line("/x", &[("MINIO_VOLUMES", "/d{1...4} /e{1...8}")]).unwrap();
         assert_eq!(
             warnings,
@@ -598,28 +507,22 @@ mod tests {
         );
         let both = read_line("/d{1...4}", &[("MINIO_VOLUMES", "/d{1...4}")]);
         assert_eq!(both.unwrap().1, [""; 0], "as in MinIO's unit");
-        assert_eq!(pools.len(), 2);
+        assert_eq!(groups.len(), 2);
         assert_eq!(
-            pools[0].sets,
-            [local_endpoints(&["/d1", "/d2", "/d3", "/d4"])]
+            groups[0].drives,
+            local_endpoints(&["/d1", "/d2", "/d3", "/d4"])
         );
-        assert_eq!(
-            (
-                pools[0].classes.standard.parity(),
-                pools[1].classes.standard.parity()
-            ),
-            (2, 4)
-        );
-        let (pools, _) =
+        assert_eq!((groups[0].width, groups[1].width), (4, 8));
+        let (groups, _) =
             read_line("", &[("MINIO_ARGS", "/a # mine"), ("MINIO_VOLUMES", "/b")]).unwrap();
-        assert_eq!(pools[0].sets, [local_endpoints(&["/a"])]);
+        assert_eq!(groups[0].drives, local_endpoints(&["/a"]));
     }
 
     #[test]
     fn relative_directories_become_absolute() {
-        let (pools, _) = read_line("./d1 d2", &[]).unwrap();
+        let (groups, _) = read_line("./d1 d2", &[]).unwrap();
         let current = std::env::current_dir().unwrap();
-        let paths = pools[0].sets[0].iter().map(|endpoint| &endpoint.path);
+        let paths = groups[0].drives.iter().map(|endpoint| &endpoint.path);
         assert!(paths.eq(&[current.join("d1"), current.join("d2")]));
     }
 }

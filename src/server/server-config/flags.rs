@@ -103,10 +103,6 @@ pub(crate) enum ClusterStateFlags {
         /// be stopped. Data that only some drives have may be lost.
         #[arg(long)]
         accept_stale_drives: bool,
-        /// Look for each object in both of two pools. Use this if objects moved between them while
-        /// this node was offline. Both pools must then be readable.
-        #[arg(long, conflicts_with = "accept_stale_drives")]
-        search_both_pools: bool,
         /// Drop the listed buckets and objects without asking, if some cannot be recovered.
         #[arg(long, visible_alias = "yes")]
         accept_data_loss: bool,
@@ -154,9 +150,6 @@ pub(crate) struct ServerFlags {
     /// drives cannot be used without it afterwards.
     #[arg(long, value_name = "DIR")]
     pub(crate) metadata_dir: Option<PathBuf>,
-    /// Accept a new pool that tolerates fewer drive or node failures than an existing one.
-    #[arg(long)]
-    pub(crate) allow_weaker_pool: bool,
     #[arg(long, hide = true)]
     pub(crate) config: Option<String>,
     #[arg(short = 'C', long, hide = true)]
@@ -172,7 +165,7 @@ pub(crate) struct ServerFlags {
     /// How long a client may take to send the request headers.
     #[arg(long, value_name = "DURATION")]
     pub(crate) read_header_timeout: Option<String>,
-    /// Directories, or patterns such as /mnt/drive{1...4}; each pattern is a pool. In a cluster,
+    /// Directories, or patterns such as /mnt/drive{1...4}. In a cluster,
     /// give every node the same URLs, such as http://node{1...4}:9000/mnt/drive{1...4}.
     #[arg(value_name = "DIR")]
     pub(crate) drives: Vec<String>,

@@ -42,7 +42,7 @@ pub use acme::AcmeConfig;
 pub use certs_command::{CertsAction, CertsCommand, SigningArgs};
 pub use command::{Command, LossConsent, RecoveryMode, RemoteNode, read};
 pub use credential::Credential;
-pub use drives::{Pool, parse_endpoints};
+pub use drives::{DriveGroup, parse_endpoints};
 pub use environment::{Environment, ProcessEnvironment};
 pub use error::Error;
 use flags::Flags;
@@ -57,7 +57,7 @@ pub use origins::CorsOrigins;
 pub use runtime::StartupEnv;
 use runtime::{maintenance_config, region, request_limits, state_limits};
 use server_host::fs_check::FsPolicy;
-use settings::table::{certs, general, pools, s3, storage_class, sts, telemetry};
+use settings::table::{certs, general, s3, storage_class, sts, telemetry};
 pub use settings::{LogFormat, MetricsAccess};
 pub use tls::{CertificateFiles, Tls};
 pub use trust::{TrustConfig, TrustedProxies};
@@ -83,10 +83,10 @@ pub struct Config {
     pub website: WebsiteConfig,
     /// TLS for client connections.
     pub tls: Tls,
-    /// The pools and their drives.
-    pub pools: Vec<Pool>,
-    /// Whether a new pool may tolerate fewer failures than an existing one.
-    pub allow_weaker_pool: bool,
+    /// The drive arguments. They only seed the registry, which lists the actual drives.
+    pub drive_groups: Vec<DriveGroup>,
+    /// The configured parity of the storage classes. It is not validated against any width.
+    pub parity: placement::ConfiguredParity,
     /// The nodes that hold the drives. IDs count from 1 in argument order, unless other IDs were
     /// assigned earlier. Empty if all drives are local directories.
     pub nodes: BTreeMap<NodeId, NodeAddress>,
@@ -221,8 +221,8 @@ fn build_config(flags: &Flags, vars: &Variables) -> Result<Config, Error> {
         website_address: website::read_address(vars, flags.server.website_address.as_deref())?,
         website: website::read(vars)?,
         tls,
-        pools: drives.pools,
-        allow_weaker_pool: flags.server.allow_weaker_pool || vars.get(&pools::ALLOW_WEAKER_POOL)?,
+        drive_groups: drives.groups,
+        parity: drives::read_parity(vars)?,
         nodes: (1..).map(NodeId::new).zip(drives.nodes).collect(),
         root: credential::root(vars, dev, &mut warnings)?,
         fs_policy,

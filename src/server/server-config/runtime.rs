@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use maintenance::MaintenanceConfig;
-use placement::StorageClasses;
 use settings::Settings;
 use settings::table::{
     api, heal, limits, parity, region, reprotect, s3, scanner, site, storage_class,
@@ -40,25 +39,6 @@ impl StartupEnv {
 }
 
 impl Config {
-    /// Returns the storage classes that the environment selects for a pool of this shape.
-    ///
-    /// # Errors
-    ///
-    /// Fails if a parity is too high for `width`.
-    pub fn classes_for(
-        &self,
-        width: usize,
-        node_drives_max: usize,
-    ) -> Result<StorageClasses, Error> {
-        let (standard, reduced) = drives::parities(&self.startup_env.vars)?;
-        Ok(StorageClasses::for_node_layout(
-            width,
-            node_drives_max,
-            standard,
-            reduced,
-        )?)
-    }
-
     /// Returns this configuration with the runtime settings applied.
     ///
     /// # Errors
@@ -77,18 +57,8 @@ impl Config {
         let vars = self.startup_env.vars.or(stored);
         let (requests_max, queue_timeout) = request_limits(&vars)?;
         let mut warnings = Vec::new();
-        let mut pools = self.pools.clone();
-        let (standard, reduced) = drives::parities(&vars)?;
-        for pool in &mut pools {
-            pool.classes = StorageClasses::for_node_layout(
-                pool.classes.standard.drives(),
-                pool.node_drives_max,
-                standard,
-                reduced,
-            )?;
-        }
         Ok(Self {
-            pools,
+            parity: drives::read_parity(&vars)?,
             // A region from the environment wins even if it was set under a legacy name.
             region: match &self.region {
                 None => region(&vars)?,

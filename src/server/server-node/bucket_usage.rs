@@ -51,8 +51,11 @@ pub struct UsageSnapshot {
     parts: BTreeMap<u64, u64>,
     /// By bucket ID: overhead bytes and charged objects, as in [`UsageCounters`].
     charges: Shared<BTreeMap<u64, [u64; 2]>>,
-    /// By pool: the lowest parity of any object version.
-    pub(crate) lowest_parity: BTreeMap<u32, u32>,
+    /// The lowest parity of any object version.
+    pub(crate) lowest_parity: Option<u32>,
+    /// The open multipart uploads in all buckets. Zero until the first count.
+    #[serde(skip)]
+    pub uploads: u64,
 }
 
 impl UsageSnapshot {
@@ -63,7 +66,8 @@ impl UsageSnapshot {
             age_ms: self
                 .until
                 .and_then(|until| until.elapsed().as_millis().try_into().ok()),
-            lowest_parity: self.lowest_parity.clone(),
+            lowest_parity: self.lowest_parity,
+            uploads: self.uploads,
             ..BucketUsageResponse::default()
         };
         if request.known_ms == self.counted_ms {
@@ -121,6 +125,7 @@ impl UsageSnapshot {
             return Some(Self {
                 until,
                 lowest_parity: all.lowest_parity,
+                uploads: all.uploads,
                 ..self.clone()
             });
         }
@@ -167,6 +172,7 @@ impl UsageSnapshot {
             parts: all.parts,
             charges: charges.into(),
             lowest_parity: all.lowest_parity,
+            uploads: all.uploads,
         })
     }
 
@@ -205,7 +211,11 @@ impl UsageSnapshot {
             distributions: distributions.collect::<BTreeMap<_, _>>().into(),
             parts: parts.filter(|(_, bytes)| *bytes > 0).collect(),
             charges: charges.collect::<BTreeMap<_, _>>().into(),
-            lowest_parity: self.lowest_parity.clone(),
+            lowest_parity: self.lowest_parity,
+            uploads: totals
+                .values()
+                .map(|counters| counters.uploads)
+                .fold(0, u64::saturating_add),
         };
         if next != *self || self.counted_ms == 0 {
             next.counted_ms = now.as_millis() + u64::from(now.as_millis() == self.counted_ms);

@@ -1,4 +1,4 @@
-//! Makes a node part of its deployment: bootstrap, joining, pool expansion, forced recovery and the
+//! Makes a node part of its deployment: bootstrap, joining, the registry, forced recovery and the
 //! services that nodes provide to each other.
 //!
 //! Start reading at [`start_node`].
@@ -9,16 +9,17 @@
 //!
 //! - An empty node never bootstraps a cluster while it can reach an existing member.
 //! - Only an authenticated node receives the cluster secret.
-//! - Nodes and pools keep their numbers when the drive arguments change.
+//! - Nodes and drives keep their numbers when the drive arguments change.
 
 mod acceptor_storage;
 mod admitted_drives;
+mod argument_sync;
 mod bootstrapper;
 mod ca_sync;
 mod context;
 mod data_loss;
-mod expansion;
 mod forwarding;
+mod growth;
 mod handle;
 pub mod initial_buckets;
 mod initial_drives;
@@ -40,14 +41,14 @@ mod services;
 mod single_node;
 mod startup;
 
+pub use argument_sync::follow_arguments;
 pub use context::StartupContext;
-pub use expansion::drives_known_to_all;
 pub use handle::{ClusterHandle, ServingStatus};
 pub use peer_acceptor::{PeerAcceptor, audit_joins};
+pub use registry::DriveGroup;
 pub use registry_admin::{
-    RegistryError, add_endpoints, is_pool_empty, is_safe_to_unplug, pinned_drives, remove_drives,
+    RegistryError, add_endpoints, is_group_drained, is_safe_to_unplug, pinned_drives, remove_drives,
 };
 pub use resolved_config::ResolvedConfig;
 pub(crate) use services::RaftRpcClient;
-pub use single_node::start_single_node;
 pub use startup::{ClusterError, StartedNode, check_drives, start_node};

@@ -19,9 +19,8 @@ pub mod drive_handle;
 #[cfg(test)]
 pub(crate) mod fixture;
 pub(crate) mod initial_layout;
+pub mod layout_view;
 pub(crate) mod offline_drive;
-pub(crate) mod pool_capacity;
-pub mod pool_view;
 pub mod reattach;
 pub mod rows;
 pub mod sharing;

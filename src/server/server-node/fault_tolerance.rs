@@ -5,56 +5,50 @@ use std::sync::Arc;
 
 use admin_types::info::{FaultTolerance, Tolerance};
 use drive::{Drive, Status};
-use layout::Labels;
+use layout::{DriveRole, Labels};
 use server_telemetry::health::WriteBlocker;
 use server_telemetry::router::MonitoredNode;
-use types::Geometry;
 
 use crate::cluster::ServingStatus;
 use crate::drives::drive_handle::DriveHandle;
-use crate::drives::pool_view::PoolView;
-use crate::drives::rows::{PoolRows, domains_within};
+use crate::drives::layout_view::LayoutView;
+use crate::drives::rows::{LayoutRows, domains_within};
 use crate::local_node::LocalNode;
 use crate::node_admin_client::NodeAdminClient;
 
-/// A pool with the status of each drive.
-struct PoolStatus {
-    number: u16,
-    geometry: Geometry,
-    rows: Arc<PoolRows>,
-    /// Unused pools hold no objects, but their drives still store the Raft log.
-    in_use: bool,
+/// The rows, with the status of each drive.
+struct LayoutHealth {
+    rows: Arc<LayoutRows>,
     /// By drive number.
     statuses: Vec<Status>,
     /// The node and status of each drive that stores the Raft log.
     raft_drives: Vec<(u64, Status)>,
-    /// How many fewer failures its weakest object tolerates than a complete `STANDARD` object.
+    /// The most shards that an object lacks.
     missing_shards: usize,
+    /// The lowest parity of any stored version.
+    lowest_parity: Option<usize>,
 }
 
 /// The labels of the nodes that have any.
 type NodeLabels = BTreeMap<u64, Labels>;
 
-/// Tolerances by pool and set number. A set is absent if none of its drives has a position.
-pub type SetTolerances = BTreeMap<(u16, u16), SetTolerance>;
+/// Tolerances by set number. A set is absent if none of its drives has a position.
+pub type SetTolerances = BTreeMap<u16, SetTolerance>;
 
 /// Returns the tolerance of the deployment when all drives are healthy.
 pub fn nominal(node: &LocalNode) -> FaultTolerance {
-    let state = node.cluster_state.view();
-    let released = released_drives(node);
-    let healthy = |pool: &PoolView| PoolStatus {
-        in_use: !state.pools.is_decommissioned(pool.number),
-        rows: Arc::new(pool.rows.completed()),
-        ..PoolStatus::new(pool, &released, |_| Status::Online)
+    let view = node.layout_view();
+    let healthy = LayoutHealth {
+        rows: Arc::new(view.rows.completed()),
+        ..LayoutHealth::new(node, &view, |_| Status::Online)
     };
-    let pools = Vec::from_iter(node.pool_views().iter().map(healthy));
-    compute(&pools, &voters(node), &labels(node)).0
+    compute(&healthy, &voters(node), &labels(node)).0
 }
 
 /// Returns how many more failures the deployment tolerates now.
 pub fn remaining(node: &LocalNode) -> FaultTolerance {
-    let pools = stored_pools(node, DriveHandle::status);
-    let (tolerance, _) = compute(&pools, &voters(node), &labels(node));
+    let layout = stored_health(node, DriveHandle::status);
+    let (tolerance, _) = compute(&layout, &voters(node), &labels(node));
     let health = node.health();
     let has_raft = health.blocker != Some(WriteBlocker::NoRaftQuorum);
     // Leaseholders keep committing objects without Raft.
@@ -87,7 +81,7 @@ impl SetTolerance {
 }
 
 /// Returns the tolerance that would remain without the drives selected by `is_failed`, in total and
-/// for each set of the topology. `stops_node` is whether a running process would fail with them.
+/// for each set number. `stops_node` is whether a running process would fail with them.
 pub fn simulate(
     node: &LocalNode,
     is_failed: &dyn Fn(&DriveHandle) -> bool,
@@ -100,9 +94,9 @@ pub fn simulate(
             handle.status()
         }
     };
-    let pools = stored_pools(node, status);
+    let layout = stored_health(node, status);
     let current = remaining(node);
-    let (simulated, by_set) = compute(&pools, &voters(node), &labels(node));
+    let (simulated, by_set) = compute(&layout, &voters(node), &labels(node));
     let cluster_state = current.cluster_state.and(simulated.cluster_state);
     // Only Raft can reassign the leases of a stopped node.
     let has_leaseholders = cluster_state.is_some() || !stops_node;
@@ -118,12 +112,13 @@ pub fn simulate(
 }
 
 /// Whether enough voters can write the Raft log. Raft itself notices only at the next change.
-pub(crate) fn has_raft_drives(node: &LocalNode, pools: &[PoolView]) -> bool {
-    let released = released_drives(node);
-    let pools = pools
-        .iter()
-        .map(|pool| PoolStatus::new(pool, &released, DriveHandle::status));
-    raft_tolerance(&Vec::from_iter(pools), &voters(node), &NodeLabels::new()).is_some()
+pub(crate) fn has_raft_drives(node: &LocalNode, view: &LayoutView) -> bool {
+    raft_tolerance(
+        &raft_drives(node, view, DriveHandle::status),
+        &voters(node),
+        &NodeLabels::new(),
+    )
+    .is_some()
 }
 
 /// Returns a warning if a cluster's layout does not survive the failure of one node.
@@ -138,7 +133,7 @@ pub fn layout_warning(node: &LocalNode) -> Option<&'static str> {
              and the other node serves only reads; use three or more nodes",
         ),
         (3.., 0) => Some(
-            "this layout tolerates no node failure; raise the parity or spread each pool over more nodes",
+            "this layout tolerates no node failure; raise the parity or add nodes, and see `sarsen admin layout plan`",
         ),
         _ => None,
     }
@@ -157,78 +152,94 @@ fn voters(node: &LocalNode) -> BTreeSet<u64> {
     }
 }
 
-/// Returns the pool and number of the drives of live nodes that do not store the Raft log.
-fn released_drives(node: &LocalNode) -> Vec<(u16, u16)> {
-    let mut drives = node.topology.released_drives.lock().clone();
+/// Returns the node and status of each drive that stores the Raft log.
+fn raft_drives(
+    node: &LocalNode,
+    view: &LayoutView,
+    status: impl Fn(&DriveHandle) -> Status,
+) -> Vec<(u64, Status)> {
+    let mut released = node.topology.released_drives.lock().clone();
     let peers = node
         .admin_client
         .iter()
         .flat_map(NodeAdminClient::live_peers);
-    drives.extend(peers.flat_map(|peer| peer.status.released_drives));
-    drives
+    released.extend(peers.flat_map(|peer| peer.status.released_drives));
+    let state = node.cluster_state.view();
+    // A node releases a new spare only after a delay.
+    let is_unused = |drive: &u16| {
+        let entry = state.layout.drive(*drive);
+        entry.is_some_and(|entry| entry.role == DriveRole::Spare)
+            && !state.assignments.contains_key(drive)
+    };
+    view.drives()
+        .filter(|(drive, _)| !released.contains(drive) && !is_unused(drive))
+        .map(|(_, handle)| (handle.node().as_u64(), status(handle)))
+        .collect()
 }
 
 fn labels(node: &LocalNode) -> NodeLabels {
     let state = node.cluster_state.view();
-    let drives = state
-        .layouts
-        .values()
-        .flat_map(|layout| layout.present_drives());
+    let drives = state.layout.present_drives();
     let labeled = drives.filter(|(_, entry)| entry.labels != Labels::default());
     labeled
         .map(|(_, entry)| (entry.node, entry.labels.clone()))
         .collect()
 }
 
-/// Returns the largest number of missing shards that any leaseholder reports for each pool.
-pub fn missing_shards(node: &LocalNode) -> BTreeMap<u16, usize> {
+/// Returns the largest number of missing shards that any leaseholder reports.
+pub fn missing_shards(node: &LocalNode) -> usize {
     let peers = node
         .admin_client
         .iter()
         .flat_map(NodeAdminClient::live_peers);
-    let mut largest = BTreeMap::new();
-    for (pool, missing) in peers
-        .flat_map(|peer| peer.status.missing_shards)
-        .chain(node.missing_shards())
-    {
-        let known = largest.entry(pool).or_default();
-        *known = missing.max(*known);
-    }
-    largest
+    peers
+        .map(|peer| peer.status.missing_shards)
+        .fold(node.missing_shards(), usize::max)
 }
 
-/// Returns the lowest parity in a pool, if that is below the current setting.
-fn reduced_parity(node: &LocalNode, pool: &PoolView) -> Option<usize> {
-    let lowest = *node.usage.borrow().lowest_parity.get(&pool.number.into())? as usize;
-    (lowest < pool.classes.standard.parity()).then_some(lowest)
+fn lowest_stored_parity(node: &LocalNode) -> Option<usize> {
+    Some(node.usage.borrow().lowest_parity? as usize)
 }
 
-/// Returns the lowest stored parity of each pool in which it is below the current setting.
-pub fn reduced_parities(node: &LocalNode) -> BTreeMap<u16, usize> {
-    node.pool_views()
+/// Returns the lowest stored parity, if it is below the `STANDARD` parity of all rows.
+pub fn reduced_parity(node: &LocalNode) -> Option<usize> {
+    lowest_stored_parity(node).filter(|lowest| *lowest < node.layout_view().rows.lowest_parity())
+}
+
+/// Returns the health of the rows, with the state of the objects that they store.
+fn stored_health(node: &LocalNode, status: impl Fn(&DriveHandle) -> Status) -> LayoutHealth {
+    let mut health = LayoutHealth {
+        missing_shards: missing_shards(node),
+        lowest_parity: lowest_stored_parity(node),
+        ..LayoutHealth::new(node, &node.layout_view(), status)
+    };
+    let lacking = nodes_without_raft_log(node);
+    health
+        .raft_drives
+        .retain(|(owner, _)| !lacking.contains(owner));
+    health
+}
+
+/// Returns the live nodes that cannot write their Raft log, even if they have other drives online.
+pub fn nodes_without_raft_log(node: &LocalNode) -> BTreeSet<u64> {
+    let peers = node
+        .admin_client
         .iter()
-        .filter_map(|pool| Some((pool.number, reduced_parity(node, pool)?)))
+        .flat_map(NodeAdminClient::live_peers);
+    let lacking = peers
+        .filter(|peer| peer.status.lacks_drives)
+        .map(|peer| peer.node.as_u64());
+    lacking
+        .chain(
+            node.cluster_state
+                .lacks_drives()
+                .then(|| node.cluster_state.node()),
+        )
         .collect()
 }
 
-/// Returns the pools with the state of the objects that they store.
-fn stored_pools(node: &LocalNode, status: impl Fn(&DriveHandle) -> Status) -> Vec<PoolStatus> {
-    let missing = missing_shards(node);
-    let released = released_drives(node);
-    let stored = |pool: &PoolView| {
-        let reduction =
-            reduced_parity(node, pool).map_or(0, |parity| pool.classes.standard.parity() - parity);
-        PoolStatus {
-            in_use: node.store.is_pool_in_use(pool.number),
-            missing_shards: reduction.max(missing.get(&pool.number).copied().unwrap_or(0)),
-            ..PoolStatus::new(pool, &released, &status)
-        }
-    };
-    node.pool_views().iter().map(stored).collect()
-}
-
 fn compute(
-    pools: &[PoolStatus],
+    layout: &LayoutHealth,
     voters: &BTreeSet<u64>,
     labels: &NodeLabels,
 ) -> (FaultTolerance, SetTolerances) {
@@ -240,30 +251,30 @@ fn compute(
         ..tolerance
     };
     let mut by_set = SetTolerances::new();
-    let mut in_use = Vec::new();
-    for pool in pools {
-        for row in pool.rows.iter() {
-            let health = row.health(pool.geometry, &pool.statuses, |_| false);
-            let read = health
-                .read_tolerance()
-                .and_then(|spare| spare.checked_sub(pool.missing_shards));
-            let convert = |spare| omit_unlabeled(pool.rows.tolerance(row, &pool.statuses, spare));
-            let tolerance = SetTolerance {
-                read: read.map(convert),
-                write: health.write_tolerance().map(convert),
-            };
-            for set in &row.sets {
-                let weakest = by_set.entry((pool.number, *set)).or_insert(tolerance);
-                *weakest = weakest.intersect(tolerance);
-            }
-            in_use.extend(pool.in_use.then_some(tolerance));
+    for row in layout.rows.iter() {
+        let health = row.health(&layout.statuses, |_| false);
+        let reduction = layout
+            .lowest_parity
+            .map_or(0, |lowest| row.geometry.parity().saturating_sub(lowest));
+        let read = health
+            .read_tolerance()
+            .and_then(|spare| spare.checked_sub(layout.missing_shards.max(reduction)));
+        let convert = |spare| omit_unlabeled(layout.rows.tolerance(row, &layout.statuses, spare));
+        let tolerance = SetTolerance {
+            read: read.map(convert),
+            write: health.write_tolerance().map(convert),
+        };
+        for set in &row.sets {
+            let weakest = by_set.entry(*set).or_insert(tolerance);
+            *weakest = weakest.intersect(tolerance);
         }
     }
-    let weakest = in_use
-        .into_iter()
+    let weakest = by_set
+        .values()
+        .copied()
         .reduce(SetTolerance::intersect)
         .unwrap_or_default();
-    let cluster_state = raft_tolerance(pools, voters, labels).map(omit_unlabeled);
+    let cluster_state = raft_tolerance(&layout.raft_drives, voters, labels).map(omit_unlabeled);
     // The keys of a failed node are writable only after Raft has reassigned its leases.
     let reassignable = Tolerance {
         drives: usize::MAX,
@@ -284,30 +295,21 @@ fn compute(
 /// Raft needs a majority of its voters, and each voter needs a majority of its own drives. In a
 /// cluster, one of two drives suffices.
 fn raft_tolerance(
-    all_pools: &[PoolStatus],
+    drives: &[(u64, Status)],
     voters: &BTreeSet<u64>,
     labels: &NodeLabels,
 ) -> Option<Tolerance> {
     let failures_to_stop = |voter: &u64| {
-        let mut pools: BTreeMap<u16, (usize, usize)> = BTreeMap::new();
-        for pool in all_pools {
-            for (_, status) in pool.raft_drives.iter().filter(|(node, _)| node == voter) {
-                let (writable, all) = pools.entry(pool.number).or_default();
-                *writable += usize::from(!matches!(status, Status::Offline(_) | Status::ReadOnly));
-                *all += 1;
-            }
+        let own = drives.iter().filter(|(node, _)| node == voter);
+        let all = own.clone().count();
+        let writable = own
+            .filter(|(_, status)| !matches!(status, Status::Offline(_) | Status::ReadOnly))
+            .count();
+        if all == 2 && voters.len() > 1 {
+            writable
+        } else {
+            writable.saturating_sub(all / 2)
         }
-        if let [(writable, 2)] = Vec::from_iter(pools.values())[..]
-            && voters.len() > 1
-        {
-            return *writable;
-        }
-        // A pool that lost most of its drives on this node does not count toward the majority.
-        let counted = pools
-            .into_values()
-            .filter(|(writable, all)| 2 * writable >= *all);
-        let (writable, all) = counted.fold((0, 0), |sum, pool| (sum.0 + pool.0, sum.1 + pool.1));
-        writable - all / 2
     };
     let mut working: Vec<(usize, Option<&Labels>)> = voters
         .iter()
@@ -327,24 +329,14 @@ fn raft_tolerance(
     })
 }
 
-impl PoolStatus {
-    fn new(
-        pool: &PoolView,
-        released: &[(u16, u16)],
-        status: impl Fn(&DriveHandle) -> Status,
-    ) -> Self {
-        let raft_drives = pool
-            .drives()
-            .filter(|(drive, _)| !released.contains(&(pool.number, *drive)))
-            .map(|(_, handle)| (handle.node().as_u64(), status(handle)));
+impl LayoutHealth {
+    fn new(node: &LocalNode, view: &LayoutView, status: impl Fn(&DriveHandle) -> Status) -> Self {
         Self {
-            number: pool.number,
-            geometry: pool.classes.standard,
-            rows: Arc::clone(&pool.rows),
-            in_use: true,
-            statuses: pool.statuses(&status),
-            raft_drives: raft_drives.collect(),
+            rows: Arc::clone(&view.rows),
+            statuses: view.statuses(&status),
+            raft_drives: raft_drives(node, view, status),
             missing_shards: 0,
+            lowest_parity: None,
         }
     }
 }
@@ -355,10 +347,9 @@ mod tests {
 
     use super::*;
 
-    /// Evaluates a deployment of one pool, whose first `offline` drives are down.
+    /// Evaluates a deployment whose first `offline` drives are down.
     fn evaluate(
         layout: &Layout,
-        parity: u8,
         offline: u8,
         voters: std::ops::Range<u64>,
     ) -> [Option<Tolerance>; 3] {
@@ -366,16 +357,17 @@ mod tests {
         statuses.resize(layout.drives.len(), Status::Online);
         let nodes = || layout.drives.iter().map(|entry| entry.node);
         let labels = nodes().zip(layout.drives.iter().map(|entry| entry.labels.clone()));
-        let pool = PoolStatus {
-            number: 0,
-            geometry: Geometry::new(layout.width - parity, parity).unwrap(),
-            rows: Arc::new(PoolRows::new(layout)),
-            in_use: true,
+        let health = LayoutHealth {
+            rows: Arc::new(LayoutRows::new(
+                layout,
+                placement::ConfiguredParity::default(),
+            )),
+            lowest_parity: None,
             missing_shards: 0,
             raft_drives: nodes().zip(statuses.clone()).collect(),
             statuses,
         };
-        let (all, _) = compute(&[pool], &voters.collect(), &labels.collect());
+        let (all, _) = compute(&health, &voters.collect(), &labels.collect());
         [all.read, all.write, all.cluster_state]
     }
 
@@ -387,8 +379,12 @@ mod tests {
         offline: u8,
     ) -> [Option<(usize, usize)>; 3] {
         let width = nodes * drives_per_node;
-        let layout = Layout::new(width, (0..width).map(|at| u64::from(at / drives_per_node)));
-        evaluate(&layout, parity, offline, 0..u64::from(nodes).min(7))
+        let layout = Layout::new(
+            width,
+            parity,
+            (0..width).map(|at| u64::from(at / drives_per_node)),
+        );
+        evaluate(&layout, offline, 0..u64::from(nodes).min(7))
             .map(|tolerance| tolerance.map(|tolerance| (tolerance.drives, tolerance.nodes)))
     }
 
@@ -415,11 +411,11 @@ mod tests {
     #[test]
     fn rack_tolerance_needs_labels_and_spread_rows_and_voters() {
         let racks = |layout: &Layout, voters| {
-            let all = evaluate(layout, 2, 0, voters).map(Option::unwrap);
+            let all = evaluate(layout, 0, voters).map(Option::unwrap);
             assert_eq!(all.map(|tolerance| tolerance.zones), [None; 3]);
             all.map(|tolerance| tolerance.racks)
         };
-        let mut layout = Layout::new(6, 0..12);
+        let mut layout = Layout::new(6, 2, 0..12);
         assert_eq!(racks(&layout, 0..3), [None; 3]);
         for entry in &mut layout.drives {
             entry.labels.rack = (entry.node % 3).to_string();

@@ -1,26 +1,27 @@
-//! Measures a pool for the layout planner.
+//! Measures the drives and slots for the layout planner.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use layout::{DriveFacts, Facts, Layout};
+use layout::{DriveFacts, DriveRole, Facts, Layout};
 use membership::NodeDriveStatus;
 
 use crate::bucket_usage::{UnknownSlotUsage, bytes_per_position};
 use crate::drives::sharing::space_shares;
+use crate::drives::status::counts_toward_quorum;
 use crate::local_node::LocalNode;
 use crate::node_admin_client::NodeAdminClient;
 
 /// The part of a drive that plans leave free. A drive is not full while it has this much.
 const RESERVE_PERCENT: u64 = 2;
 
-/// Returns which drives are online, without any sizes, or `None` if this node lacks the pool.
-/// Sends no request.
+/// Returns which drives are online, without any sizes. Sends no request.
 ///
 /// This relies on gossip, so that a broken link to this node does not make a drive offline. A read-only
-/// drive counts as offline: it cannot store the fences of a move, so its data must be rebuilt.
-pub fn observe(node: &LocalNode, pool: u16, layout: &Layout) -> Option<Facts> {
+/// drive counts as offline: it cannot store the fences of a move, so its data must be rebuilt. So does
+/// a spare until it votes, because no plan can use it before.
+pub fn observe(node: &LocalNode, layout: &Layout) -> Facts {
     let peers = node
         .admin_client
         .iter()
@@ -28,38 +29,57 @@ pub fn observe(node: &LocalNode, pool: u16, layout: &Layout) -> Option<Facts> {
     let live = peers.map(|peer| peer.node).chain([node.topology.node_id]);
     let live = BTreeSet::from_iter(live.map(|id| id.as_u64()));
     let reports = node.drive_reports().into_iter();
+    let is_spare = |drive| {
+        layout
+            .drive(drive)
+            .is_some_and(|entry| entry.role == DriveRole::Spare)
+    };
     let online: BTreeSet<u16> = reports
-        .filter(|report| report.pool == pool && !matches!(&*report.state, "offline" | "read-only"))
-        .map(|report| layout.number_of(report.set, report.index))
+        .filter(|report| !matches!(&*report.state, "offline" | "read-only"))
+        .filter(|report| counts_toward_quorum(report) || !is_spare(report.number))
+        .map(|report| report.number)
         .collect();
     let drives = (0..).zip(&layout.drives).map(|(drive, entry)| DriveFacts {
         capacity: 0,
         offline_for: (!online.contains(&drive)).then_some(Duration::ZERO),
         is_node_offline: !live.contains(&entry.node),
     });
-    Some(Facts {
-        geometry: node.store.classes(pool)?.standard,
+    Facts {
+        geometry: layout.classes(node.store.parity()).standard,
         drives: drives.collect(),
         shard_bytes: Vec::new(),
         now_ms: node.cluster_state.now().as_millis(),
-    })
+    }
 }
 
-/// Adds the sizes of the slots and drives to the result of [`observe`].
+/// Adds the sizes of the slots and drives to the result of [`observe`]. During a change of width,
+/// a slot's size includes the keys that have yet to arrive.
 ///
 /// # Errors
 ///
 /// Fails if too few drives report the size of some slot.
 pub fn measure<'a>(
     node: &'a LocalNode,
-    pool: u16,
+
     layout: &'a Layout,
     mut facts: Facts,
 ) -> BoxFuture<'a, Result<Facts, UnknownSlotUsage>> {
     Box::pin(async move {
-        facts.shard_bytes =
-            bytes_per_position(node.admin_client.as_ref(), &node.topology, layout, pool).await?;
-        let capacities = drive_capacities(pool, layout, &facts.shard_bytes, &node.drive_reports());
+        let client = node.admin_client.as_ref();
+        facts.shard_bytes = bytes_per_position(client, &node.topology, layout).await?;
+        let mut stored = BTreeMap::new();
+        add_stored_bytes(&mut stored, layout, &facts.shard_bytes);
+        // An outage of the previous rows must not prevent the repair of the new ones.
+        if let Some(previous) = layout.previous_layout()
+            && let Ok(sizes) = bytes_per_position(client, &node.topology, &previous).await
+        {
+            add_stored_bytes(&mut stored, &previous, &sizes);
+            let data = previous.classes(node.store.parity()).standard.data() as u64;
+            for (bytes, arriving) in facts.shard_bytes.iter_mut().zip(sizes) {
+                *bytes += arriving * data / facts.geometry.data() as u64;
+            }
+        }
+        let capacities = drive_capacities(&stored, &node.drive_reports());
         for (number, drive) in (0..).zip(&mut facts.drives) {
             drive.capacity = capacities.get(&number).copied().unwrap_or(0);
         }
@@ -67,27 +87,28 @@ pub fn measure<'a>(
     })
 }
 
-/// Returns the bytes that shards may use on each drive that reports its size.
-///
-/// Drives on one file system get equal parts of it. Data other than the pool's shards is subtracted
-/// in whole percent, so that small changes of the free space do not change a plan.
-fn drive_capacities(
-    pool: u16,
-    layout: &Layout,
-    shard_bytes: &[u64],
-    reports: &[NodeDriveStatus],
-) -> BTreeMap<u16, u64> {
-    let mut stored = BTreeMap::<u16, u64>::new();
+/// Adds the shards of each slot to the totals of its drives.
+fn add_stored_bytes(stored: &mut BTreeMap<u16, u64>, layout: &Layout, shard_bytes: &[u64]) {
     for (row, bytes) in layout.rows.iter().zip(shard_bytes) {
         for drive in row.drives.iter().chain(row.released.keys()) {
             *stored.entry(*drive).or_default() += bytes;
         }
     }
+}
+
+/// Returns the bytes that shards may use on each drive that reports its size.
+///
+/// Drives on one file system get equal parts of it. Data other than `stored` shards is subtracted
+/// in whole percent, so that small changes of the free space do not change a plan.
+fn drive_capacities(
+    stored: &BTreeMap<u16, u64>,
+    reports: &[NodeDriveStatus],
+) -> BTreeMap<u16, u64> {
     let shares = space_shares(reports);
     let mut file_systems = BTreeMap::<_, Vec<_>>::new();
-    for report in reports.iter().filter(|report| report.pool == pool) {
-        let drive = layout.number_of(report.set, report.index);
-        if let Some(share) = shares.get(&(pool, report.set, report.index)) {
+    for report in reports {
+        let drive = report.number;
+        if let Some(share) = shares.get(&drive) {
             let device = report
                 .backing
                 .as_ref()
@@ -124,8 +145,8 @@ mod tests {
     fn capacities(drives: [(u64, u64); 2]) -> Vec<u64> {
         let reports = (0..)
             .zip(drives)
-            .map(|(set, (device, free))| NodeDriveStatus {
-                set,
+            .map(|(number, (device, free))| NodeDriveStatus {
+                number,
                 total: 1_000_000,
                 free,
                 backing: Some(DriveBacking {
@@ -136,14 +157,11 @@ mod tests {
                 }),
                 ..NodeDriveStatus::default()
             });
-        drive_capacities(
-            0,
-            &Layout::new(1, [1]),
-            &[100; 1024],
-            &Vec::from_iter(reports),
-        )
-        .into_values()
-        .collect()
+        let mut stored = BTreeMap::new();
+        add_stored_bytes(&mut stored, &Layout::new(1, 0, [1]), &[100; 1024]);
+        drive_capacities(&stored, &Vec::from_iter(reports))
+            .into_values()
+            .collect()
     }
 
     #[test]

@@ -1,7 +1,6 @@
 //! The running node, as seen by health probes, metrics and admin requests.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::iter::repeat;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,7 +17,7 @@ use kms::Keyring;
 use maintenance::MaintenanceStats;
 use membership::{Member, Membership, NodeDriveStatus, NodeHealStatus};
 use parking_lot::Mutex;
-use placement::StorageClasses;
+use placement::ConfiguredParity;
 use proto::admin::{CanSpareRequest, LockedKey};
 use s3_api::{IgnoredAcls, Quotas};
 use server_host::metrics::{HostDriveMetrics, HostMetrics};
@@ -43,7 +42,7 @@ use crate::cluster::ServingStatus;
 use crate::cluster::node_ca::CaManager;
 use crate::drives::discovery::Topology;
 use crate::drives::drive_handle::{DriveHandle, is_online};
-use crate::drives::pool_view::PoolView;
+use crate::drives::layout_view::LayoutView;
 use crate::drives::sharing::{SpaceShare, space_shares};
 use crate::drives::status::drive_report;
 use crate::fault_tolerance::has_raft_drives;
@@ -85,7 +84,7 @@ pub struct LocalNode {
     pub listening: Vec<SocketAddr>,
     /// The server certificates, if HTTPS is enabled.
     pub certificates: Option<Arc<Certificates>>,
-    /// The erasure sets and their drives.
+    /// The nodes and their drives.
     pub topology: Arc<Topology>,
     /// The object store.
     pub store: Arc<Store>,
@@ -123,8 +122,8 @@ pub struct LocalNode {
     pub samples: SampleBuffer,
     /// Whether each check had a finding in the advisor's last periodic run.
     pub advisor_results: Mutex<Vec<(Check, bool)>>,
-    /// The reports by pool. Empty unless this node is the Raft leader.
-    pub layout_reports: Mutex<BTreeMap<u16, LayoutReport>>,
+    /// Empty unless this node is the Raft leader.
+    pub layout_report: Mutex<LayoutReport>,
     /// The heal jobs started through this node.
     pub heal_jobs: HealJobs,
     /// The sources of logs, traces and audit records.
@@ -203,18 +202,19 @@ impl LocalNode {
     }
 
     fn layout_metrics(&self) -> LayoutSnapshot {
-        let mut snapshot = LayoutSnapshot {
+        let layout = &self.cluster_state.view().layout;
+        let previous = layout.previous.as_ref();
+        let lost = layout.present_drives().filter(|(_, entry)| entry.is_lost);
+        LayoutSnapshot {
+            width: layout.width,
+            previous_width: previous.map_or(0, |previous| previous.width),
+            pending_slots: previous.map_or(0, |previous| previous.remaining.len() as u64),
+            rewritten_bytes: previous.map_or(0, |previous| previous.moved.bytes),
+            moved_keys: self.store.counters().moved_keys(),
+            pending_moves: layout.pending_moves() as u64,
+            lost_drives: lost.count() as u64,
             moved_bytes: self.store.counters().moved_shard_bytes(),
-            ..LayoutSnapshot::default()
-        };
-        for (pool, layout) in &self.cluster_state.view().layouts {
-            if self.store.is_pool_in_use(*pool) {
-                let lost = layout.present_drives().filter(|(_, entry)| entry.is_lost);
-                snapshot.lost_drives += lost.count() as u64;
-                snapshot.pending_moves += layout.pending_moves() as u64;
-            }
         }
-        snapshot
     }
 
     fn event_metrics(&self) -> EventSnapshot {
@@ -323,22 +323,22 @@ impl LocalNode {
     /// unplugging them raises no alert.
     pub(crate) fn drive_metrics(&self, is_local: bool) -> Vec<DriveSnapshot> {
         let shares = space_shares(&self.drive_reports());
-        let snapshot = |(pool, (drive, handle)): (&PoolView, (u16, &DriveHandle))| {
+        let (state, view) = (self.cluster_state.view(), self.layout_view());
+        let snapshot = |(drive, handle): (u16, &DriveHandle)| {
             let stats = handle
                 .local()
                 .map(|local| local.stats())
                 .unwrap_or_default();
-            let pos = handle.identity();
             let online = is_online(handle);
-            let share = shares.get(&(pos.pool, pos.set, pos.drive_index));
+            let share = shares.get(&drive);
             let SpaceShare { total, free, .. } = share.copied().unwrap_or_default();
             // The capacity of an offline drive is unknown.
             let space = |space| if online { space } else { 0 };
             DriveSnapshot {
                 path: handle.path().display().to_string(),
-                position: (pos.pool, pos.set, pos.drive_index),
-                geometry: pool.classes.standard,
-                holds_data: pool.rows.holds_data(drive),
+                position: state.layout.address_of(drive),
+                geometry: view.classes.standard,
+                holds_data: view.rows.holds_data(drive),
                 online,
                 healing: handle.status() == Status::Rebuilding,
                 full: handle.status() == Status::Full,
@@ -360,20 +360,16 @@ impl LocalNode {
                 reattachments: handle.reattachments(),
             }
         };
-        let pools = self.pool_views();
-        let drives = pools
-            .iter()
-            .flat_map(|pool| repeat(pool).zip(pool.undrained_drives()));
-        drives
-            .filter(|(_, (_, handle))| (handle.node() == self.topology.node_id) == is_local)
+        view.undrained_drives()
+            .filter(|(_, handle)| (handle.node() == self.topology.node_id) == is_local)
             .map(snapshot)
             .collect()
     }
 
-    /// Returns all listed pools, with their current rows and storage classes.
-    pub fn pool_views(&self) -> Vec<PoolView> {
+    /// Returns the current rows, drives and storage classes.
+    pub fn layout_view(&self) -> LayoutView {
         self.topology
-            .current_pool_views(&self.cluster_state.view(), &self.store)
+            .layout_view(&self.cluster_state.view(), self.store.parity())
     }
 
     /// Counts the nodes, except for offline ones that are drained or have never started.
@@ -383,23 +379,12 @@ impl LocalNode {
             .filter(|node| !self.cluster_state.is_absent(node.as_u64()))
             .count()
     }
-}
 
-/// Returns whether a pool uses the default parity, which depends on its first drives.
-fn has_default_classes(pool: &PoolView) -> bool {
-    let width = pool.classes.standard.drives();
-    let nodes = pool.drives().take(width).map(|(_, handle)| handle.node());
-    let node_drives = placement::drives_per_node(nodes).first().copied();
-    StorageClasses::for_node_layout(width, node_drives.unwrap_or(0), None, None)
-        .is_ok_and(|default| default == pool.classes)
-}
-
-impl LocalNode {
     /// Returns whether this node could read and write without `node`: enough drives would remain,
     /// and enough shards of every object committed here.
     pub fn can_spare(&self, node: NodeId) -> bool {
-        let is_on_node = |pool: u16, drive: u16| {
-            let handle = self.topology.drive(pool, drive);
+        let is_on_node = |drive: u16| {
+            let handle = self.topology.drive(drive);
             handle.is_some_and(|handle| handle.node() == node)
         };
         self.health_for(node).can_spare_node() && !self.store.healer().depends_on_drives(is_on_node)
@@ -451,12 +436,12 @@ impl LocalNode {
     }
 
     /// Returns a condition other than drive health that blocks writes through this node.
-    fn write_blocker(&self, pools: &[PoolView]) -> Option<WriteBlocker> {
+    fn write_blocker(&self, view: &LayoutView) -> Option<WriteBlocker> {
         if *self.control.frozen().borrow() {
             Some(WriteBlocker::Frozen)
         } else if self.iam.check_staleness().is_err() {
             Some(WriteBlocker::Isolated)
-        } else if self.cluster_state.is_stalled() || !has_raft_drives(self, pools) {
+        } else if self.cluster_state.is_stalled() || !has_raft_drives(self, view) {
             Some(WriteBlocker::NoRaftQuorum)
         } else if self.encrypts_by_default && self.keyring.health().last_error.is_some() {
             Some(WriteBlocker::KeyUnavailable)
@@ -468,12 +453,8 @@ impl LocalNode {
     /// Returns this node's view of health, counting the drives of `node` as local.
     pub fn health_for(&self, node: NodeId) -> HealthView {
         let members = self.admin_client.as_ref().map(NodeAdminClient::members);
-        let is_drained = self
-            .cluster_state
-            .view()
-            .rollouts
-            .drained
-            .contains(&self.cluster_state.node());
+        let state = self.cluster_state.view();
+        let is_drained = state.rollouts.drained.contains(&self.cluster_state.node());
         let phase = if *self.draining.borrow() || is_drained {
             Phase::Draining
         } else if self.setup.lock().delays_readiness {
@@ -483,30 +464,16 @@ impl LocalNode {
         } else {
             Phase::Serving
         };
-        let pools = self.pool_views();
-        let (mut sets, mut healing_drives) = (Vec::new(), 0);
-        for pool in &pools {
-            if self.store.is_pool_in_use(pool.number) {
-                let statuses = &pool.statuses(DriveHandle::status);
-                let geometry = pool.classes.standard;
-                sets.extend(
-                    pool.rows
-                        .health(pool.number, geometry, statuses, Some(node)),
-                );
-                healing_drives += pool.rows.count_healing(statuses);
-            }
-        }
+        let view = self.layout_view();
+        let statuses = &view.statuses(DriveHandle::status);
         HealthView {
             phase,
-            sets,
-            healing_drives,
+            sets: view.rows.health(statuses, Some(node)),
+            healing_drives: view.rows.count_healing(statuses),
             raft_margin: members
                 .map_or(RaftMargin::Spare, |members| self.raft_margin(members, node)),
-            may_be_partitioned: members.is_some()
-                && self.cluster_state.is_stalled()
-                && !self.cluster_state.is_read_only(),
-            blocker: self.write_blocker(&pools),
-            default_classes: pools.iter().all(has_default_classes),
+            blocker: self.write_blocker(&view),
+            default_classes: view.classes == state.layout.classes(ConfiguredParity::default()),
         }
     }
 }
@@ -539,10 +506,9 @@ impl MonitoredNode for LocalNode {
             .iter()
             .flat_map(NodeAdminClient::live_peers)
             .collect();
-        let pools = self.pool_views();
         let state = self.cluster_state.view();
         let members = self.admin_client.as_ref().map(NodeAdminClient::members);
-        let classes = pools.first().map(|pool| pool.classes);
+        let classes = state.layout.classes(self.store.parity());
         let upload_pool = &self.topology.options.limits.upload_pool;
         let setup_failed = self.setup.lock().error.is_some();
         MetricsSnapshot {
@@ -555,9 +521,7 @@ impl MonitoredNode for LocalNode {
                 traffic: client.traffic(),
                 round_trips: client.pings(),
             }),
-            parity: classes.map_or((0, 0), |classes| {
-                (classes.standard.parity(), classes.reduced.parity())
-            }),
+            parity: (classes.standard.parity(), classes.reduced.parity()),
             keys: self.keyring.health(),
             buckets: state.buckets.len(),
             state_usage: StateUsage::new(&state, &self.cluster_state.limits()),
@@ -567,11 +531,9 @@ impl MonitoredNode for LocalNode {
                 .to_metrics(&state, self.cluster_state.now()),
             upload_memory: (upload_pool.used(), upload_pool.capacity()),
             layout: self.layout_metrics(),
-            keys_moved: self.store.counters().moved_keys(),
             guardrails: self.iam.guardrails(),
             lock_denials: self.store.counters().lock_denials(),
             governance_bypasses: self.store.counters().governance_bypasses(),
-            slots_moving: state.pools.relocations.len() + usize::from(state.pools.needs_rebalance),
             is_leader: self.cluster_state.is_leader(),
             staleness_secs: self.cluster_state.staleness().as_secs(),
             setup_failed,
@@ -628,10 +590,8 @@ impl ServingStatus for LocalNode {
         results.filter_map(|(_, fault)| fault).collect()
     }
 
-    fn missing_shards(&self) -> Vec<(u16, usize)> {
-        let mut pools = self.store.healer().missing_shards();
-        pools.retain(|(_, missing)| *missing > 0);
-        pools
+    fn missing_shards(&self) -> usize {
+        self.store.healer().missing_shards()
     }
 
     fn certificate_expiry_s(&self) -> Option<u64> {

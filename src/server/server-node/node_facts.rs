@@ -83,8 +83,8 @@ pub struct NodeFacts {
     pub has_setup_failed: bool,
     /// The buckets with ACLs disabled for which it has recently received `public-read`.
     pub ignored_acl_buckets: Vec<String>,
-    /// Its report on the layout of each pool, if it is the Raft leader.
-    pub layouts: BTreeMap<u16, LayoutReport>,
+    /// Its report on the layout, if it is the Raft leader.
+    pub layout: LayoutReport,
 }
 
 /// The buckets whose replication is not current.
@@ -137,7 +137,7 @@ impl LocalNode {
             let audit = &self.sources.sinks.audit;
             let webhooks = audit.webhooks().into_iter();
             let has_setup_failed = self.setup.lock().error.is_some();
-            let layouts = self.layout_reports.lock().clone();
+            let layout = self.layout_report.lock().clone();
             let recent = |name| self.samples.recent_count(name, RECENT_SAMPLES);
             NodeFacts {
                 version: release::VERSION.to_owned(),
@@ -186,7 +186,7 @@ impl LocalNode {
                 has_secret_on_drives: self.topology.has_shares.load(Ordering::Relaxed)
                     || matches!(self.topology.secret_location, SecretLocation::Shares),
                 has_setup_failed,
-                layouts,
+                layout,
                 ignored_acl_buckets: self
                     .ignored_acls
                     .buckets(&self.cluster_state.view(), self.cluster_state.now()),

@@ -1,11 +1,10 @@
 //! Tracks the progress of drive rebuilds, and activates drives when they are complete.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_state::ClusterState;
-use drive::{Drive, Identity, LocalDrive};
+use drive::{Drive, LocalDrive};
 use futures_util::future::{BoxFuture, join_all};
 use maintenance::{MaintenanceStats, RebuildProgress};
 use membership::NodeDriveStatus;
@@ -59,7 +58,7 @@ pub fn run(
                     join_all(topology.open_drives().iter().map(|drive| drive.check_files())).await;
                     report_lost_files(&topology, &store, admin_client.as_ref()).await;
                     activate_rebuilt(&topology, &cluster_state, &store).await;
-                    log_stalled_pools(&topology, &cluster_state);
+                    log_stalled_rebuild(&topology, &cluster_state);
                     log_progress(&topology, &store, &stats, admin_client.as_ref());
                     let has_scrubbed = std::mem::replace(&mut scrubs, stats.scrubs()) < scrubs;
                     // Log parity can restore an inline object that heal reports as lost.
@@ -86,14 +85,10 @@ async fn report_lost_files(
 ) {
     let affected = topology.open_drives().into_iter();
     let affected = affected.filter(|drive| drive.take_lost_files());
-    let affected: Vec<Identity> = affected.map(|drive| drive.identity()).collect();
-    for Identity { pool, .. } in affected {
-        store.healer().request_full_file_check(pool);
+    if affected.count() > 0 {
+        store.healer().request_full_file_check();
         if let Some(admin_client) = admin_client {
-            let pool = pool.into();
-            admin_client
-                .broadcast(CheckShardFilesRequest { pool })
-                .await;
+            admin_client.broadcast(CheckShardFilesRequest {}).await;
         }
     }
 }
@@ -111,7 +106,7 @@ async fn activate_rebuilt(topology: &Topology, cluster_state: &ClusterState, sto
     };
     readmit(topology, cluster_state, store).await;
     let is_rebuilt = |drive: &&Arc<LocalDrive>| {
-        let entry = rebuild_target(topology, drive, cluster_state);
+        let entry = rebuild_target(drive, cluster_state);
         entry.is_some_and(|entry| rebuilt.contains(&entry))
     };
     for drive in rebuilding_drives(topology).iter().filter(is_rebuilt) {
@@ -127,12 +122,8 @@ pub(crate) fn scan_progress(
     admin_client: Option<&NodeAdminClient>,
 ) -> ScanProgress {
     let drives = all_drives(topology, admin_client);
-    let rebuilds = stats.rebuilds().into_iter();
-    let rebuilds = rebuilds.map(|(pool, rebuild)| {
-        estimate_rebuild(rebuild, estimate_rebuild_keys(store, &drives, pool))
-    });
-    if let Some(progress) = rebuilds.reduce(combine_parallel) {
-        return progress;
+    if let Some(rebuild) = stats.rebuild_progress() {
+        return estimate_rebuild(rebuild, estimate_rebuild_keys(store, &drives));
     }
     let scanned = stats.scan_progress();
     if store.healer().all_slots_verified() && !stats.is_scanning() {
@@ -161,42 +152,27 @@ fn estimate_rebuild(rebuild: RebuildProgress, expected: u64) -> ScanProgress {
     }
 }
 
-fn combine_parallel(one: ScanProgress, other: ScanProgress) -> ScanProgress {
-    let remaining = one.remaining_secs.zip(other.remaining_secs);
-    ScanProgress {
-        scanned: one.scanned + other.scanned,
-        expected: one.expected + other.expected,
-        remaining_secs: remaining.map(|(one, other)| one.max(other)),
-    }
-}
-
-/// Estimates the number of keys in the slots that this node rebuilds in a pool.
-pub(crate) fn estimate_rebuild_keys(store: &Store, drives: &[NodeDriveStatus], pool: u16) -> u64 {
-    let slots = store.healer().rebuilding_slots(pool) as u64;
-    estimate_pool_keys(store, drives, |id| id == pool)
+/// Estimates the number of keys in the slots that this node rebuilds.
+pub(crate) fn estimate_rebuild_keys(store: &Store, drives: &[NodeDriveStatus]) -> u64 {
+    let slots = store.healer().rebuilding_slots() as u64;
+    estimate_all_keys(store, drives)
         .saturating_mul(slots)
         .div_ceil(Slot::COUNT.into())
 }
 
-/// Estimates the number of keys in the selected pools.
-pub(crate) fn estimate_pool_keys(
-    store: &Store,
-    drives: &[NodeDriveStatus],
-    is_selected: impl Fn(u16) -> bool,
-) -> u64 {
-    let selected = drives.iter().filter(|drive| is_selected(drive.pool));
-    estimate_key_count(selected.map(|drive| {
-        (
-            drive,
-            store.slots_on_drive((drive.pool, drive.set, drive.index)),
-        )
-    }))
+/// Estimates the number of keys in the deployment.
+pub(crate) fn estimate_all_keys(store: &Store, drives: &[NodeDriveStatus]) -> u64 {
+    estimate_key_count(
+        drives
+            .iter()
+            .map(|drive| (drive.entries, store.slots_on_drive(drive.number))),
+    )
 }
 
 /// Estimates the number of keys in the slots that this node holds.
 pub(crate) fn estimate_leased_keys(store: &Store, drives: Vec<NodeDriveStatus>) -> u64 {
     let held = (0..Slot::COUNT).filter(|slot| store.holds_lease(Slot::new(*slot)));
-    let expected = estimate_pool_keys(store, &drives, |_| true).saturating_mul(held.count() as u64);
+    let expected = estimate_all_keys(store, &drives).saturating_mul(held.count() as u64);
     expected.div_ceil(Slot::COUNT.into())
 }
 
@@ -215,30 +191,26 @@ fn estimate_progress(elapsed: Duration, scanned: u64, expected: u64) -> ScanProg
     }
 }
 
-/// Estimates the number of keys from the drive with the most index entries per slot in each pool.
-/// Errs high, because a key may have several entries.
-fn estimate_key_count<'a>(drives: impl Iterator<Item = (&'a NodeDriveStatus, usize)>) -> u64 {
-    let mut pools = BTreeMap::<u16, u64>::new();
-    for (drive, slots) in drives {
-        let total = drive
-            .entries
+/// Estimates the number of keys from the drive with the most index entries per slot. Errs high,
+/// because a key may have several entries.
+fn estimate_key_count(drives: impl Iterator<Item = (u64, usize)>) -> u64 {
+    let totals = drives.filter_map(|(entries, slots)| {
+        entries
             .saturating_mul(Slot::COUNT.into())
-            .checked_div(slots as u64);
-        let largest = pools.entry(drive.pool).or_default();
-        *largest = total.unwrap_or(0).max(*largest);
-    }
-    pools.into_values().fold(0, u64::saturating_add)
+            .checked_div(slots as u64)
+    });
+    totals.max().unwrap_or(0)
 }
 
-/// Logs the pools with a row in which most drives are rebuilding, which leaves no read quorum to
-/// rebuild from.
-fn log_stalled_pools(topology: &Topology, cluster_state: &ClusterState) {
-    for pool in topology.pool_views(&cluster_state.view()) {
-        let (geometry, statuses) = (pool.classes.standard, pool.statuses(Drive::status));
-        let rows = pool.rows.health(pool.number, geometry, &statuses, None);
-        if rows.iter().any(|row| 2 * row.healing > geometry.drives()) {
-            tracing::error!(pool = pool.number, "{}", StateInitError::StaleDrives);
-        }
+/// Logs if most drives of a row are rebuilding, which leaves no read quorum to rebuild from.
+fn log_stalled_rebuild(topology: &Topology, cluster_state: &ClusterState) {
+    let view = topology.layout_view(&cluster_state.view(), topology.parity);
+    let rows = view.rows.health(&view.statuses(Drive::status), None);
+    if rows
+        .iter()
+        .any(|row| 2 * row.healing > row.geometry.drives())
+    {
+        tracing::error!("{}", StateInitError::StaleDrives);
     }
 }
 
@@ -290,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn resumed_rebuild_is_estimated_from_its_own_rate_and_the_slowest_set() {
+    fn resumed_rebuild_is_estimated_from_its_own_rate() {
         let rebuild = |done, resumed_at| {
             let elapsed = Duration::from_secs(10);
             estimate_rebuild(
@@ -303,36 +275,11 @@ mod tests {
             )
         };
         assert_eq!(rebuild(600, 500).remaining_secs, Some(40));
-        let both = combine_parallel(rebuild(600, 500), rebuild(500, 0));
-        assert_eq!(
-            (both.scanned, both.expected, both.remaining_secs),
-            (1100, 2000, Some(40))
-        );
     }
 
     #[test]
-    fn key_estimate_extrapolates_the_densest_drive_of_each_pool() {
-        let drive = |(pool, entries, slots)| {
-            (
-                NodeDriveStatus {
-                    pool,
-                    entries,
-                    ..NodeDriveStatus::default()
-                },
-                slots,
-            )
-        };
-        let drives = [
-            (0, 0, 512),
-            (0, 35, 512),
-            (0, 17, 256),
-            (1, 30, 1024),
-            (1, 9, 0),
-        ]
-        .map(drive);
-        assert_eq!(
-            estimate_key_count(drives.iter().map(|(drive, slots)| (drive, *slots))),
-            100
-        );
+    fn key_estimate_extrapolates_the_densest_drive() {
+        let drives = [(0, 512), (35, 512), (17, 256), (9, 0)];
+        assert_eq!(estimate_key_count(drives.into_iter()), 70);
     }
 }

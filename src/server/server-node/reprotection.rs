@@ -23,33 +23,24 @@ const RETRY_BACKOFF: Backoff = Backoff::new(POLL_INTERVAL, Duration::from_mins(5
 /// How often the leader checks whether a new plan would gain capacity.
 const GAIN_CHECK_INTERVAL: Duration = Duration::from_hours(1);
 
-/// Watches the pools in use while this node is the Raft leader. Never returns.
+/// Watches the drives while this node is the Raft leader. Never returns.
 ///
 /// A new leader starts all delays from zero: as a follower, it may have been the one that was cut
 /// off.
 pub fn run(node: Arc<LocalNode>, config: MaintenanceConfigWatch) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let mut monitors = BTreeMap::<u16, PoolMonitor>::new();
+        let mut monitor = LayoutMonitor::default();
         loop {
             sleep(POLL_INTERVAL).await;
             let state = node.cluster_state.view();
-            for (&pool, layout) in &state.layouts {
-                if node.cluster_state.is_leader()
-                    && layout.is_confirmed(state.generation)
-                    && node.store.is_pool_in_use(pool)
-                {
-                    let monitor = monitors.entry(pool).or_default();
-                    monitor
-                        .poll(&node, pool, layout, config.current().repair)
-                        .await;
-                } else {
-                    monitors.remove(&pool);
-                }
+            if node.cluster_state.is_leader() && state.layout.is_confirmed(state.generation) {
+                monitor
+                    .poll(&node, &state.layout, config.current().repair)
+                    .await;
+            } else {
+                monitor = LayoutMonitor::default();
             }
-            let reports = monitors
-                .iter()
-                .map(|(pool, monitor)| (*pool, monitor.report.clone()));
-            *node.layout_reports.lock() = reports.collect();
+            node.layout_report.lock().clone_from(&monitor.report);
         }
     })
 }
@@ -84,9 +75,9 @@ impl OutageTimer {
     }
 }
 
-/// The leader's observations of one pool.
+/// The leader's observations of the drives.
 #[derive(Default)]
-struct PoolMonitor {
+struct LayoutMonitor {
     timers: BTreeMap<u16, OutageTimer>,
     /// The plan revision, and which drives were online, at the last poll.
     situation: (u64, Vec<bool>),
@@ -96,11 +87,9 @@ struct PoolMonitor {
     report: LayoutReport,
 }
 
-impl PoolMonitor {
-    async fn poll(&mut self, node: &LocalNode, pool: u16, layout: &Layout, policy: RepairPolicy) {
-        let Some(mut facts) = observe(node, pool, layout) else {
-            return;
-        };
+impl LayoutMonitor {
+    async fn poll(&mut self, node: &LocalNode, layout: &Layout, policy: RepairPolicy) {
+        let mut facts = observe(node, layout);
         let (state, now) = (node.cluster_state.view(), Instant::now());
         for ((number, entry), drive) in (0..).zip(&layout.drives).zip(&mut facts.drives) {
             self.timers.entry(number).or_default().update(
@@ -121,8 +110,7 @@ impl PoolMonitor {
             self.retry = None;
             if now - *self.gain_checked_at.get_or_insert(now) >= GAIN_CHECK_INTERVAL {
                 self.gain_checked_at = Some(now);
-                self.report.gain_percent =
-                    estimate_gain(node, pool, layout, facts).await.unwrap_or(0);
+                self.report.gain_percent = estimate_gain(node, layout, facts).await.unwrap_or(0);
             }
             return;
         }
@@ -130,12 +118,12 @@ impl PoolMonitor {
         if now < due {
             return;
         }
-        let result = schedule_repair(node, pool, layout, facts, policy).await;
+        let result = schedule_repair(node, layout, facts, policy).await;
         let blocker = result.err().map(|error| error.to_string());
         if let Some(cause) = &blocker
             && blocker != self.report.repair_blocker
         {
-            tracing::warn!(pool, cause, "re-protection is blocked");
+            tracing::warn!(cause, "re-protection is blocked");
         }
         self.report.repair_blocker = blocker;
         self.retry = Some((
@@ -147,29 +135,25 @@ impl PoolMonitor {
 
 async fn schedule_repair(
     node: &LocalNode,
-    pool: u16,
     layout: &Layout,
     facts: Facts,
     policy: RepairPolicy,
 ) -> Result<(), Box<dyn Error + Send + Sync>> {
-    let facts = measure(node, pool, layout, facts).await?;
+    let facts = measure(node, layout, facts).await?;
     let layout = layout.clone();
     let Some(schedule) = spawn_blocking(move || layout.plan_repair(&facts, policy)).await?? else {
         return Ok(());
     };
     let lost = schedule.drives.iter().filter(|(_, entry)| entry.is_lost);
-    let lost = lost.filter_map(|(drive, _)| node.topology.drive(pool, *drive));
+    let lost = lost.filter_map(|(drive, _)| node.topology.drive(*drive));
     let lost = Vec::from_iter(lost.map(|handle| node.topology.endpoint(handle)));
     let (moves, bytes) = (schedule.progress.moves, schedule.progress.bytes);
     let change = LayoutChange::Schedule(schedule);
-    node.cluster_state
-        .propose(Command::Layout { pool, change })
-        .await?;
+    node.cluster_state.propose(Command::Layout(change)).await?;
     if lost.is_empty() {
-        tracing::info!(pool, moves, bytes, "updated the planned moves");
+        tracing::info!(moves, bytes, "updated the planned moves");
     } else {
         tracing::warn!(
-            pool,
             drives = lost.join(" "),
             moves,
             bytes,
@@ -180,11 +164,14 @@ async fn schedule_repair(
 }
 
 /// Returns the percentage of usable capacity that a plan without edits would add.
-async fn estimate_gain(node: &LocalNode, pool: u16, layout: &Layout, facts: Facts) -> Option<u64> {
-    if layout.pending_moves() > 0 || layout.present_drives().count() <= layout.width.into() {
+async fn estimate_gain(node: &LocalNode, layout: &Layout, facts: Facts) -> Option<u64> {
+    if layout.previous.is_some()
+        || layout.pending_moves() > 0
+        || layout.present_drives().count() <= layout.width.into()
+    {
         return None;
     }
-    let facts = measure(node, pool, layout, facts).await.ok()?;
+    let facts = measure(node, layout, facts).await.ok()?;
     let layout = layout.clone();
     let preview = spawn_blocking(move || layout.preview(&Edits::default(), &facts));
     let preview = preview.await.ok()?.ok()?;

@@ -66,7 +66,6 @@ fn usable_free_bytes(node: &LocalNode) -> u64 {
         .chain(node.drive_metrics(false));
     drives
         .filter(|drive| drive.holds_data && !drive.full)
-        .filter(|drive| node.store.is_pool_in_use(drive.position.0))
         .map(|drive| {
             drive.free_bytes / drive.geometry.drives() as u64 * drive.geometry.data() as u64
         })

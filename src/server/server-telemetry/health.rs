@@ -1,7 +1,5 @@
 //! The health probes under `/minio/health/`.
 
-use std::collections::BTreeSet;
-
 use types::Geometry;
 
 /// A probe, from its path and query.
@@ -52,11 +50,11 @@ pub enum Phase {
     Draining,
 }
 
-/// The current drive counts of an erasure set, which is one row of a pool's layout.
+/// The current drive counts of an erasure set, which is one row of the layout.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SetHealth {
-    /// The pool, and the set number in the name of one of its drives.
-    pub id: (u16, u16),
+    /// The set number by which MinIO's metrics name one of its drives.
+    pub id: u16,
     /// The geometry of the standard storage class when all drives are online.
     pub geometry: Geometry,
     /// Online drives, including local ones.
@@ -79,7 +77,7 @@ pub struct SetHealth {
 
 impl SetHealth {
     /// Returns the health of a set that has no drive online.
-    pub fn offline(id: (u16, u16), geometry: Geometry) -> Self {
+    pub fn offline(id: u16, geometry: Geometry) -> Self {
         Self {
             id,
             geometry,
@@ -222,15 +220,13 @@ pub enum WriteBlocker {
 pub struct HealthView {
     /// The node's lifecycle phase.
     pub phase: Phase,
-    /// The rows of the pools in use, ordered by ID; none while drives are not open. A row appears
+    /// The rows that may hold keys, ordered by ID; none while drives are not open. A row appears
     /// under the ID of each of its drives, and equal entries appear once.
     pub sets: Vec<SetHealth>,
     /// The number of online drives on which any slot is being rebuilt.
     pub healing_drives: usize,
     /// Whether the Raft majority would survive without this node.
     pub raft_margin: RaftMargin,
-    /// Whether this cluster node has lost contact with the Raft quorum, outside read-only mode.
-    pub may_be_partitioned: bool,
     /// A condition of this node that blocks writes whatever the state of the sets.
     pub blocker: Option<WriteBlocker>,
     /// Whether the storage classes are the default ones.
@@ -238,20 +234,8 @@ pub struct HealthView {
 }
 
 impl HealthView {
-    /// Returns the pools in use that have an erasure set without read quorum.
-    pub fn unavailable_pools(&self) -> BTreeSet<u16> {
-        let unreadable = self.sets.iter().filter(|set| !set.is_readable());
-        unreadable.map(|set| set.id.0).collect()
-    }
-
-    /// Whether this node serves at least one whole pool. A lost pool affects all nodes alike, so
-    /// failing the probe for it would make a load balancer drop the other pools too. A node that
-    /// may be partitioned needs all pools, because other nodes may serve the ones it cannot reach.
     fn is_ready(&self) -> bool {
-        let mut pools = self.sets.chunk_by(|one, other| one.id.0 == other.id.0);
-        self.phase == Phase::Serving
-            && pools.any(|sets| sets.iter().all(SetHealth::can_serve))
-            && (!self.may_be_partitioned || self.sets.iter().all(SetHealth::can_serve))
+        self.phase == Phase::Serving && self.sets.iter().all(SetHealth::can_serve)
     }
 
     /// Whether every key can be written.
@@ -387,7 +371,7 @@ mod tests {
 
     fn set(data: u8, parity: u8, online: usize, local: usize) -> SetHealth {
         SetHealth {
-            id: (0, 0),
+            id: 0,
             geometry: Geometry::new(data, parity).unwrap(),
             online,
             local,
@@ -406,7 +390,6 @@ mod tests {
             healing_drives: sets.iter().map(|set| set.healing).sum(),
             sets,
             raft_margin: RaftMargin::Spare,
-            may_be_partitioned: false,
             blocker: None,
             default_classes: true,
         }
@@ -563,23 +546,5 @@ mod tests {
         assert_eq!(with(15, 0, 0), [200, 200, 200, 412, 200], "drive offline");
         assert_eq!(with(12, 4, 0), [200, 200, 200, 412, 503], "too few shards");
         assert_eq!(with(12, 5, 0), [200, 503, 503, 412, 503], "no read quorum");
-    }
-
-    #[test]
-    fn a_node_without_raft_quorum_is_ready_only_with_all_pools() {
-        let is_ready = |online, may_be_partitioned| {
-            let other = SetHealth {
-                id: (1, 0),
-                ..set(2, 2, online, 0)
-            };
-            let view = HealthView {
-                may_be_partitioned,
-                ..view(Phase::Serving, vec![set(2, 2, 4, 1), other])
-            };
-            view.is_ready()
-        };
-        assert!(is_ready(0, false));
-        assert!(!is_ready(0, true));
-        assert!(is_ready(2, true));
     }
 }

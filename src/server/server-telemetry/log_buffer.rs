@@ -100,7 +100,7 @@ const TRACE_KINDS: [(&str, Option<TraceKind>); 10] = [
     ("maintenance::relocation", Some(TraceKind::Rebalance)),
     ("store::relocation", Some(TraceKind::Rebalance)),
     ("store::store::relocator", Some(TraceKind::Rebalance)),
-    ("server_node::rebalance", Some(TraceKind::Rebalance)),
+    ("maintenance::layout_agent", Some(TraceKind::Rebalance)),
     ("server_node::drives::activation", Some(TraceKind::Healing)),
     ("server_node::rebuild", Some(TraceKind::Healing)),
     ("server_telemetry::request_log", None),

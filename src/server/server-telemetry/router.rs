@@ -247,7 +247,7 @@ mod tests {
         fn health(&self) -> HealthView {
             let geometry = Geometry::new(2, 2).unwrap();
             let set = SetHealth {
-                id: (0, 0),
+                id: 0,
                 geometry,
                 online: 2,
                 local: 2,
@@ -263,7 +263,6 @@ mod tests {
                 sets: vec![set],
                 healing_drives: 0,
                 raft_margin: RaftMargin::Spare,
-                may_be_partitioned: false,
                 blocker: None,
                 default_classes: true,
             }
@@ -272,7 +271,6 @@ mod tests {
         fn metrics_snapshot(&self) -> MetricsSnapshot {
             let drives = Vec::new();
             let buckets = 0;
-            let slots_moving = 0;
             let heal = HealSnapshot::default();
             MetricsSnapshot {
                 remote_drives: Vec::new(),
@@ -287,11 +285,10 @@ mod tests {
                 usage: None,
                 upload_memory: (0, 0),
                 events: crate::metrics::EventSnapshot::default(),
-                keys_moved: 0,
+
                 lock_denials: 0,
                 governance_bypasses: 0,
                 guardrails: iam::Guardrails::default(),
-                slots_moving,
                 layout: crate::metrics::LayoutSnapshot::default(),
                 keys: kms::KeySourceHealth::default(),
                 is_leader: true,

@@ -135,7 +135,6 @@ fn starting_response<B>(request: &Request<B>, reason: &str) -> Response<Full<Byt
                 sets: Vec::new(),
                 healing_drives: 0,
                 raft_margin: RaftMargin::Spare,
-                may_be_partitioned: false,
                 blocker: None,
                 default_classes: true,
             },

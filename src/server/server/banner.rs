@@ -7,6 +7,7 @@ use std::path::PathBuf;
 use admin_types::info::FaultTolerance;
 use server_config::Banner;
 use server_host::secret::Secret;
+use types::Geometry;
 
 /// The values shown in the banner.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -29,10 +30,8 @@ pub(crate) struct BannerInfo {
     pub(crate) new_password: Option<Secret>,
     /// The number of online drives, and the total.
     pub(crate) drives: (usize, usize),
-    /// How many sets these drives form.
-    pub(crate) sets: usize,
-    /// How many pools.
-    pub(crate) pools: usize,
+    /// The erasure code of the `STANDARD` storage class.
+    pub(crate) geometry: Geometry,
     /// The failures that the layout tolerates when all drives are healthy.
     pub(crate) tolerance: FaultTolerance,
     /// The most drives of one set that are on the same disk.
@@ -110,19 +109,11 @@ fn describe(text: &mut String, info: &BannerInfo) {
     if let ClientTransport::GeneratedCa(path) = &info.transport {
         line(text, "Trust", &path.display().to_string());
     }
-    let sets = if info.sets == 1 {
-        "1 set".to_owned()
-    } else {
-        format!("{} sets", info.sets)
-    };
-    let sets = match info.pools {
-        ..=1 => sets,
-        pools => format!("{sets} in {pools} pools"),
-    };
+    let (data, parity) = (info.geometry.data(), info.geometry.parity());
     line(
         text,
         "Drives",
-        &format!("{online} of {total} online, {sets}"),
+        &format!("{online} of {total} online, erasure code {data}+{parity}"),
     );
     describe_tolerance(text, info);
     line(text, "Secret", &info.secret_location);
@@ -225,8 +216,7 @@ mod tests {
             root_user: "ann".to_owned(),
             new_password: None,
             drives: (4, 4),
-            sets: 1,
-            pools: 1,
+            geometry: Geometry::new(2, 2).unwrap(),
             drives_per_disk: 1,
             tolerance: FaultTolerance {
                 read: drives(2),
@@ -245,7 +235,7 @@ Sarsen        0.1.0
 Build         release
 S3 API        http://127.0.0.1:9000  http://10.0.0.5:9000  http://[::1]:9000
 Console       http://127.0.0.1:9001
-Drives        4 of 4 online, 1 set
+Drives        4 of 4 online, erasure code 2+2
 Reads         2 drives or 0 nodes may fail
 Writes        1 drive or 0 nodes may fail
 Admin changes 1 drive or 0 nodes may fail

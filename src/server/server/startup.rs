@@ -13,7 +13,7 @@ use cluster_state::{ClusterState, Credential, JobCaller};
 use futures_util::future::join_all;
 use kms::Keyring;
 use maintenance::{Maintenance, MaintenanceConfigWatch};
-use membership::NodeDriveStatus;
+
 use s3_api::Quotas;
 use server_admin::admin_backend::ClusterAdmin;
 use server_admin::operator::NodeAdminServer;
@@ -34,17 +34,16 @@ use server_http::tls::Certificates;
 use server_node::bucket_usage::UsageSnapshot;
 use server_node::cluster::initial_buckets::{create_initial_buckets, watch_bucket_directories};
 use server_node::cluster::{
-    ClusterError, ClusterHandle, PeerAcceptor, StartedNode, StartupContext, start_single_node,
+    ClusterError, ClusterHandle, PeerAcceptor, StartedNode, StartupContext,
 };
 use server_node::drives::discovery::{
-    INSPECT_TIMEOUT, Topology, flush_bootstrap_files, maintain_bootstrap_files, record_pools,
-    remove_obsolete_metadata,
+    INSPECT_TIMEOUT, flush_bootstrap_files, maintain_bootstrap_files, remove_obsolete_metadata,
 };
 use server_node::drives::drive_handle::is_online;
 use server_node::drives::reattach::DriveMonitor;
 use server_node::drives::sharing::drives_per_disk;
 use server_node::drives::state_init::{SINGLE_NODE_ID, configured_root};
-use server_node::drives::status::drive_report;
+
 use server_node::drives::{degraded, reattach};
 use server_node::heal_jobs::HealJobs;
 use server_node::keyring::{disable_core_dumps, open_keyring, spawn_key_tasks};
@@ -55,7 +54,7 @@ use server_node::reloadable::{Reloadable, effective_config};
 use server_node::replicator::new_replicator;
 use server_node::s3_service::{S3Service, default_request_slots, s3_handler_config};
 use server_node::{
-    bucket_usage, ca_rotation, fault_tolerance, rebalance, rebuild, root_credential, status_log,
+    bucket_usage, ca_rotation, fault_tolerance, rebuild, root_credential, status_log,
 };
 use server_telemetry::log_buffer::LogBuffer;
 use server_telemetry::log_writer::write_with_timeout;
@@ -176,7 +175,7 @@ struct Ports<S> {
     /// The bound addresses of the S3 port.
     listening: Vec<SocketAddr>,
     auth_failures: Arc<AuthFailures>,
-    acceptor: Option<Arc<PeerAcceptor>>,
+    acceptor: Arc<PeerAcceptor>,
     admin_server: Arc<NodeAdminServer>,
     metrics: Arc<Metrics>,
     startup_gate: StartupGate<S>,
@@ -206,7 +205,11 @@ impl<S: Service> Ports<S> {
         let auth_failures = Arc::<AuthFailures>::default();
         let acceptor = peer_acceptor(config, interfaces, &auth_failures).await?;
         let admin_server = NodeAdminServer::new().map_err(ClusterError::from)?;
-        let handlers = alpn_handlers(acceptor.clone(), &admin_server, certificates.as_deref());
+        let handlers = alpn_handlers(
+            Arc::clone(&acceptor),
+            &admin_server,
+            certificates.as_deref(),
+        );
         let metrics = Arc::new(Metrics::new());
         let startup_gate = StartupGate::new(process.is_restarted(), log);
         let server = HttpServer::new(
@@ -267,11 +270,10 @@ async fn run(
         log_buffer: &log_buffer,
     };
     let (mut started, keyring) = tokio::select! {
-        started = start_node(&context, ports.acceptor.as_ref()) => started?,
+        started = start_node(&context, &ports.acceptor) => started?,
         () = stop.next() => return Ok(()),
     };
 
-    // The storage classes depend on the width of the pools, which the arguments may not have.
     let config = started.config.clone();
     // Apply the stored settings before background work starts. They may extend the upload expiry,
     // or have gained a notification target while this node was waiting for its peers.
@@ -293,6 +295,9 @@ async fn run(
     background.tasks.spawn(Arc::clone(&backend).run_advisor());
     let reprotect = server_node::reprotection::run(Arc::clone(&node), rate_tx.subscribe().into());
     background.tasks.spawn(reprotect);
+    background
+        .tasks
+        .spawn(server_node::cluster::follow_arguments(Arc::clone(&node)));
     let bulk = bulk_service(&node, Arc::clone(&ports.in_memory));
     let api = ApiBuilder {
         bulk: Arc::clone(&bulk),
@@ -402,20 +407,19 @@ fn start_logging(config: &Config) -> Result<Arc<LogBuffer>, Error> {
 
 /// Returns the handlers of the other protocols on the S3 port: peers, operator commands and ACME.
 fn alpn_handlers(
-    acceptor: Option<Arc<PeerAcceptor>>,
+    acceptor: Arc<PeerAcceptor>,
     admin_server: &Arc<NodeAdminServer>,
     certificates: Option<&Certificates>,
 ) -> Vec<Arc<dyn AlpnHandler>> {
-    let peers = acceptor.map(|acceptor| acceptor as Arc<dyn AlpnHandler>);
     let operator: Arc<dyn AlpnHandler> = Arc::<NodeAdminServer>::clone(admin_server);
     let acme = certificates.and_then(Certificates::acme_handler);
-    peers.into_iter().chain([operator]).chain(acme).collect()
+    [operator, acceptor].into_iter().chain(acme).collect()
 }
 
 /// Starts the tasks that log and audit root changes, joins, CA rotations and the cluster's status.
 fn spawn_reporters(
     node: &Arc<LocalNode>,
-    acceptor: Option<Arc<PeerAcceptor>>,
+    acceptor: Arc<PeerAcceptor>,
     old_root: Option<Credential>,
 ) {
     tokio::spawn(root_credential::watch(Arc::clone(node), old_root));
@@ -423,23 +427,6 @@ fn spawn_reporters(
     tokio::spawn(server_node::cluster::audit_joins(acceptor, sinks));
     tokio::spawn(ca_rotation::run(Arc::clone(node)));
     tokio::spawn(status_log::run(Arc::clone(node)));
-}
-
-/// Returns a function that reports the status of all drives: from gossip in a cluster.
-fn drive_status_source(
-    topology: &Arc<Topology>,
-    cluster_handle: Option<&ClusterHandle>,
-) -> impl Fn() -> Vec<NodeDriveStatus> + use<> {
-    let members =
-        cluster_handle.map(|cluster_handle| Arc::clone(&cluster_handle.publisher.members));
-    let topology = Arc::clone(topology);
-    move || match &members {
-        Some(members) => server_node::cluster::drives_known_to_all(members),
-        None => topology
-            .local_handles()
-            .map(|handle| drive_report(handle))
-            .collect(),
-    }
 }
 
 fn tls_acceptor(
@@ -499,7 +486,7 @@ fn build_node(
         profiler: Profiler::default(),
         samples: Default::default(),
         advisor_results: Default::default(),
-        layout_reports: Default::default(),
+        layout_report: Default::default(),
         heal_jobs: HealJobs::new(&started.cluster_state, &started.store, runner),
         jobs: Arc::clone(runner),
         sources: Arc::clone(&started.sources),
@@ -551,30 +538,24 @@ async fn leave_cluster(cluster_handle: Option<&ClusterHandle>, node: &LocalNode,
     }
 }
 
-/// Creates the acceptor for peer connections, unless this is a single node.
+/// Creates the acceptor for peer connections. On a single node, it rejects them all.
 async fn peer_acceptor(
     config: &Config,
     interfaces: &[IpAddr],
     auth_failures: &Arc<AuthFailures>,
-) -> Result<Option<Arc<PeerAcceptor>>, Error> {
-    if config.nodes.len() < 2 {
-        return Ok(None);
-    }
-    let configured_id = find_local_node(&config.nodes, &config.address, interfaces).await?;
-    Ok(Some(PeerAcceptor::new(
-        configured_id,
-        Arc::clone(auth_failures),
-    )?))
+) -> Result<Arc<PeerAcceptor>, Error> {
+    let configured_id = match config.nodes.len() {
+        ..2 => NodeId::new(SINGLE_NODE_ID),
+        _ => find_local_node(&config.nodes, &config.address, interfaces).await?,
+    };
+    Ok(PeerAcceptor::new(configured_id, Arc::clone(auth_failures))?)
 }
 
 async fn start_node(
     context: &StartupContext<'_>,
-    acceptor: Option<&Arc<PeerAcceptor>>,
+    acceptor: &Arc<PeerAcceptor>,
 ) -> Result<(StartedNode, Arc<Keyring>), Error> {
-    let started = match acceptor {
-        Some(acceptor) => server_node::cluster::start_node(context, acceptor).await?,
-        None => start_single_node(context).await?,
-    };
+    let started = server_node::cluster::start_node(context, acceptor).await?;
     store_format_level(&started).await;
     let keyring = open_keyring(context.config, &started).await;
     create_initial_buckets(&started).await;
@@ -652,16 +633,7 @@ fn apply_settings(node: &LocalNode, config: &Config) {
     node.cluster_state.set_limits(config.state_limits);
     node.iam.set_root_disabled(config.trust.root_disabled);
     node.iam.set_guardrails(config.trust.guardrails);
-    for pool in &config.pools {
-        if let Some(set) = node
-            .topology
-            .sets()
-            .iter()
-            .find(|set| set.pattern == pool.args)
-        {
-            node.store.set_classes(set.id.0, pool.classes);
-        }
-    }
+    node.store.set_parity(config.parity);
     node.sources.configure(&node.store, config);
 }
 
@@ -709,7 +681,7 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(10);
 /// The node's background work.
 struct BackgroundTasks {
     maintenance: Maintenance,
-    /// Drive probes, usage counting, key jobs, lease renewal and rebalancing.
+    /// Drive probes, usage counting, key jobs, lease renewal and relocation.
     tasks: JoinSet<()>,
     usage: watch::Receiver<UsageSnapshot>,
     keyring: Arc<Keyring>,
@@ -765,7 +737,6 @@ impl BackgroundTasks {
             let applied = watch::Sender::new(0);
             tasks.spawn(follower.run(Arc::clone(cluster_state), Arc::clone(store), applied));
         }
-        let drives = drive_status_source(topology, cluster_handle.as_ref());
         let usage = spawn_usage_tasks(started, admin_client, &mut tasks);
         spawn_key_tasks(context.config, started, &keyring, runner, &mut tasks);
         let used = keyring.watch_used_keys();
@@ -778,10 +749,6 @@ impl BackgroundTasks {
             Arc::clone(topology),
             Arc::clone(cluster_state),
         ));
-        tasks.spawn(record_pools(
-            Arc::clone(topology),
-            Arc::clone(cluster_state),
-        ));
         tasks.spawn(maintenance::cancel_stale_deletions(Arc::clone(
             cluster_state,
         )));
@@ -790,13 +757,6 @@ impl BackgroundTasks {
             Arc::clone(cluster_state),
             Arc::clone(store),
             stats,
-        ));
-        tasks.spawn(rebalance::run(
-            Arc::clone(topology),
-            Arc::clone(cluster_state),
-            Arc::clone(store),
-            Box::new(drives),
-            usage.clone(),
         ));
         Self {
             maintenance,
@@ -906,7 +866,7 @@ fn announce(
     if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
         tracing::warn!(%error, "failed to notify the service manager of readiness");
     }
-    let sets = node.topology.sets();
+    let view = node.layout_view();
     let root = node.cluster_state.view().root.clone();
     let info = BannerInfo {
         release_build: env!("BUILD_PROFILE") == "release",
@@ -924,10 +884,9 @@ fn announce(
                 .count(),
             node.topology.handles().count(),
         ),
-        sets: sets.len(),
-        pools: node.topology.pools().len(),
+        geometry: view.classes.standard,
         tolerance: fault_tolerance::nominal(node),
-        drives_per_disk: drives_per_disk(&node.pool_views(), &node.drive_reports()),
+        drives_per_disk: drives_per_disk(&view.rows, &node.drive_reports()),
         secret_location: node.topology.secret_location.backup_advice(),
         root_disabled: config.trust.root_disabled,
     };

@@ -23,7 +23,7 @@ pub struct MaintenanceConfig {
     pub max_retry_delay: Duration,
     /// When the data of offline hardware is rebuilt on other drives.
     pub repair: RepairPolicy,
-    /// How long a pool must be healthy before extra parity is reclaimed. `None` disables that.
+    /// How long a namespace must be healthy before extra parity is reclaimed. `None` disables that.
     pub reclaim_delay: Option<Duration>,
 }
 

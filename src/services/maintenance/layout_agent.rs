@@ -1,4 +1,4 @@
-//! Carries out this node's part of the moves in each layout (commit rule 12, decision 0103).
+//! Carries out this node's part of a layout change (commit rule 12, decisions 0103 and 0106).
 //!
 //! The agent derives its work from the cluster state and reports each step there, so it needs no
 //! other checkpoint and no coordinator.
@@ -13,7 +13,7 @@ use std::time::Duration;
 use cluster_state::{ClusterState, Command, ProposeError, State};
 use drive::Status;
 use futures_util::StreamExt;
-use futures_util::future::{BoxFuture, join_all, join3};
+use futures_util::future::{BoxFuture, join4};
 use futures_util::stream::FuturesUnordered;
 use layout::{DriveHealth, Layout, LayoutChange, NodeView, RowRef, Step};
 use store::{Mover, Store};
@@ -23,7 +23,7 @@ use types::{Epoch, NodeId};
 
 use crate::runner::JobRunner;
 
-pub use self::copies::load_layouts;
+pub use self::copies::load_layout;
 
 /// How often the drives are checked while the layout does not change.
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -32,7 +32,10 @@ const SYNC_POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// How long a complete copy may take to enter service before its source takes the position back.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Runs the agents of all pools. Never returns.
+/// How long the previous rows stay open after their last key has left, for requests in flight.
+const RETIRE_DELAY: Duration = Duration::from_secs(2);
+
+/// Runs the agent. Never returns.
 pub fn run_layout_agent(
     node: NodeId,
     cluster_state: Arc<ClusterState>,
@@ -40,34 +43,27 @@ pub fn run_layout_agent(
     runner: Arc<JobRunner>,
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let run = |pool| {
-            let agent = Agent {
-                node: node.as_u64(),
-                pool,
-                mover: store.mover(pool)?,
-                cluster_state: Arc::clone(&cluster_state),
-                runner: Arc::clone(&runner),
-                saved_revision: Mutex::new(None),
-            };
-            Some(async move {
-                join3(
-                    agent.maintain_copies(),
-                    agent.take_control_steps(),
-                    agent.run_drive_tasks(),
-                )
-                .await
-            })
+        let agent = Agent {
+            node: node.as_u64(),
+            cluster_state,
+            store,
+            runner,
+            saved_revision: Mutex::new(None),
         };
-        join_all(store.pool_ids().into_iter().filter_map(run)).await;
+        join4(
+            agent.maintain_copies(),
+            agent.take_control_steps(),
+            agent.retire_previous_rows(),
+            agent.run_drive_tasks(),
+        )
+        .await;
     })
 }
 
-/// The agent of one pool.
 struct Agent {
     node: u64,
-    pool: u16,
     cluster_state: Arc<ClusterState>,
-    mover: Mover,
+    store: Arc<Store>,
     runner: Arc<JobRunner>,
     /// The newest revision on this node's drives, once they have been read. Held during a write.
     saved_revision: Mutex<Option<u64>>,
@@ -78,34 +74,40 @@ struct Agent {
 enum DriveTask {
     Transfer(u16),
     Purge(u16),
+    PurgeRetired(u16),
 }
 
 impl Agent {
-    /// Returns the pool's layout if it is confirmed, and has moves or releases.
-    fn view<'a>(&self, state: &'a State) -> Option<NodeView<'a>> {
-        let layout: &Layout = state.layouts.get(&self.pool)?;
-        let health = |drive| match self.mover.drive_status(drive) {
+    /// Returns the layout, with the mover of its rows, if it is confirmed and has moves or releases.
+    ///
+    /// The store lags behind the cluster state. Steps must never be based on the data of another
+    /// namespace, so this returns `None` until the store has caught up with a change of width.
+    fn view<'a>(&self, state: &'a State) -> Option<(NodeView<'a>, Mover)> {
+        let (layout, mover): (&Layout, _) = (&state.layout, self.store.mover());
+        if !layout.is_confirmed(state.generation)
+            || layout.is_settled()
+            || mover.namespace() != layout.namespace
+        {
+            return None;
+        }
+        let health = |drive| match mover.drive_status(drive) {
             Status::Offline(_) | Status::ReadOnly => DriveHealth::Offline,
             Status::Rebuilding => DriveHealth::Rebuilding,
             Status::Full => DriveHealth::Readable,
             Status::Online => DriveHealth::Writable,
         };
-        (layout.is_confirmed(state.generation) && !layout.is_settled()).then(|| NodeView {
+        let view = NodeView {
             layout,
             node: self.node,
-            admissions: state.admissions(self.pool),
+            admissions: state.admissions(),
             health: (0..).take(layout.drives.len()).map(health).collect(),
-        })
+        };
+        Some((view, mover))
     }
 
     /// Waits until the layout differs from that in `state`, or for [`POLL_INTERVAL`].
     async fn wait_for_change(&self, state: &State) {
-        let token = |state: &State| {
-            state
-                .layouts
-                .get(&self.pool)
-                .map(|layout| layout.change_token())
-        };
+        let token = |state: &State| state.layout.change_token();
         let mut applied = self.cluster_state.watch_applied();
         let changed = async {
             while token(&self.cluster_state.view()) == token(state) {
@@ -120,7 +122,7 @@ impl Agent {
     /// Waits until the store has applied a revision.
     async fn wait_until_enforced(&self, revision: u64) -> Option<()> {
         let enforced = async {
-            while self.mover.enforced_revision() < revision {
+            while self.store.mover().enforced_revision() < revision {
                 sleep(SYNC_POLL_INTERVAL).await;
             }
         };
@@ -129,17 +131,13 @@ impl Agent {
 
     /// Commits a change. After `None`, it may still take effect.
     async fn propose(&self, change: LayoutChange) -> Option<Epoch> {
-        let pool = self.pool;
-        let result = self
-            .cluster_state
-            .propose(Command::Layout { pool, change })
-            .await;
+        let result = self.cluster_state.propose(Command::Layout(change)).await;
         result
             .inspect_err(|error| match error {
                 ProposeError::Rejected(_) => {
-                    tracing::debug!(pool, %error, "layout step is outdated")
+                    tracing::debug!(%error, "layout step is outdated")
                 }
-                _ => tracing::warn!(pool, %error, "failed to update the layout; will retry"),
+                _ => tracing::warn!(%error, "failed to update the layout; will retry"),
             })
             .ok()
     }
@@ -150,7 +148,7 @@ impl Agent {
         }
         let positions = rows.len();
         let epoch = self.propose(LayoutChange::Step(step, rows)).await?;
-        tracing::debug!(pool = self.pool, ?step, positions, "committed layout step");
+        tracing::debug!(?step, positions, "committed layout step");
         Some(epoch)
     }
 
@@ -160,21 +158,39 @@ impl Agent {
         let mut overdue = 0;
         loop {
             let state = self.cluster_state.view();
-            if let Some(view) = self.view(&state) {
+            if let Some((view, mover)) = self.view(&state) {
                 revisions.push_back((Instant::now(), view.layout.revision));
                 while let Some((_, revision)) =
                     revisions.pop_front_if(|(seen, _)| seen.elapsed() >= JOIN_TIMEOUT)
                 {
                     overdue = revision;
                 }
-                let rebuilt = self.mover.rebuilt_positions();
-                for (step, rows) in
-                    view.control_steps(self.mover.rebuild_quorum(), &rebuilt, overdue)
-                {
+                let rebuilt = mover.rebuilt_positions();
+                for (step, rows) in view.control_steps(mover.rebuild_quorum(), &rebuilt, overdue) {
                     self.propose_step(step, rows).await;
                 }
             }
             sleep(POLL_INTERVAL).await;
+        }
+    }
+
+    /// Drops the previous rows once no slot has a key left in them.
+    async fn retire_previous_rows(&self) {
+        loop {
+            let state = self.cluster_state.view();
+            match state.layout.retirable_namespace() {
+                Some(namespace) => {
+                    sleep(RETIRE_DELAY).await;
+                    if self
+                        .propose(LayoutChange::Retire(namespace))
+                        .await
+                        .is_some()
+                    {
+                        tracing::info!(width = state.layout.width, "finished the change of width");
+                    }
+                }
+                None => sleep(POLL_INTERVAL).await,
+            }
         }
     }
 
@@ -197,20 +213,27 @@ impl Agent {
     /// Returns the tasks that may have work.
     fn drive_tasks(&self) -> Vec<DriveTask> {
         let state = self.cluster_state.view();
-        let drives = self
-            .view(&state)
-            .into_iter()
-            .flat_map(|view| view.layout.present_drives());
-        let local = drives.filter(|(_, entry)| entry.node == self.node);
-        local
-            .flat_map(|(drive, _)| [DriveTask::Transfer(drive), DriveTask::Purge(drive)])
-            .collect()
+        let layout = &state.layout;
+        let mut tasks = Vec::new();
+        for (drive, _) in layout
+            .present_drives()
+            .filter(|(_, entry)| entry.node == self.node)
+        {
+            if !layout.is_settled() {
+                tasks.extend([DriveTask::Transfer(drive), DriveTask::Purge(drive)]);
+            }
+            if layout.last_namespace > 0 {
+                tasks.push(DriveTask::PurgeRetired(drive));
+            }
+        }
+        tasks
     }
 
     async fn run_drive_task(&self, task: DriveTask) -> DriveTask {
         match task {
             DriveTask::Transfer(drive) => self.run_transfers(drive).await,
-            DriveTask::Purge(drive) => drop(self.purge(drive).await),
+            DriveTask::Purge(drive) => drop(self.purge_released(drive).await),
+            DriveTask::PurgeRetired(drive) => drop(self.purge_retired(drive).await),
         }
         task
     }

@@ -98,11 +98,11 @@ async fn renew(cluster_state: &ClusterState, store: &Store) -> bool {
 }
 
 /// Returns grants that reassign each slot held by the store to its leaseholder in the cluster
-/// state.
+/// state. A slot in which a multipart version is being copied waits for the next renewal.
 fn renewal_grants(state: &State, store: &Store) -> Vec<LeaseGrant> {
     let mut held: BTreeMap<(u64, u64), Vec<u16>> = BTreeMap::new();
     for (slot, lease) in (0..).zip(&state.leases) {
-        if store.holds_lease(Slot::new(slot)) {
+        if store.can_renew_lease(Slot::new(slot)) {
             held.entry((lease.node, lease.incarnation))
                 .or_default()
                 .push(slot);

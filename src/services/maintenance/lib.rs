@@ -3,7 +3,7 @@
 //! - **Healing.** Keys that reads and writes report as damaged (hints) are healed immediately. The
 //!   heal scan finds what hints miss, and the scrub periodically verifies every shard.
 //! - **Expiry** of objects by lifecycle rules, and of abandoned multipart uploads.
-//! - **Coordination** between the store and the cluster state: leases, pool relocation, bucket
+//! - **Coordination** between the store and the cluster state: leases, layout changes, bucket
 //!   deletion and key re-wraps.
 //!
 //! Everything that walks stored keys is a [`Job`] of the node's [`JobRunner`].
@@ -59,17 +59,17 @@ pub use buckets::{
 pub use config::{MaintenanceConfig, MaintenanceConfigWatch};
 pub use environment::{ClusterEnvironment, MajorityClock};
 pub use heal_job::{HealJob, KeyHealResult};
-pub use layout_agent::{load_layouts, run_layout_agent};
+pub use layout_agent::{load_layout, run_layout_agent};
 pub use lease_allocator::run_lease_allocator;
 pub use lease_renewal::renew_leases;
 pub use lifecycle_scan::run_lifecycle;
 pub use lifecycle_source::{ClusterLifecycle, IsUnreplicated, LifecycleAudit};
 pub use parity::{parity_status, run_parity};
-pub use relocation::{run_relocation, slot_owners};
+pub use relocation::run_relocation;
 pub use rewrap::{Rewrapper, fail_mismatched_rewraps};
 pub use runner::checkpoint::LocalCheckpoint;
 pub use runner::{Extent, Job, JobError, JobRunner, Progress, Step};
 pub use stats::{MaintenanceStats, RebuildProgress};
-pub use store_sync::{StoreSync, apply_layouts, catch_up};
+pub use store_sync::{StoreSync, apply_layout, catch_up};
 pub use tasks::Maintenance;
 pub use version_pages::{KeyVersion, VersionPages};

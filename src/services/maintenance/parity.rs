@@ -12,11 +12,12 @@ use std::time::Duration;
 use admin_types::jobs::JobKind;
 use admin_types::parity::{ClassParity, ParityStatus};
 use cluster_state::{ClusterState, Command, JobsChange, ParityChange, State, StoredParity};
-use futures_util::future::{BoxFuture, join_all, join3};
+use futures_util::future::{BoxFuture, FutureExt, join3};
 use futures_util::stream::{self, StreamExt};
 use parking_lot::Mutex;
 use store::{ParityCandidate, ParityLimits, Reencoder, Store};
 use tokio::time::{Instant, sleep};
+use types::Geometry;
 
 use self::scan::{ScanJob, ScanState};
 use crate::runner::checkpoint::LocalCheckpoint;
@@ -31,74 +32,83 @@ const STEP_DURATION: Duration = Duration::from_millis(500);
 /// The delay before the second attempt at a version, which a client may have just changed.
 const RETRY_DELAY: Duration = Duration::from_millis(500);
 
-/// Runs the parity jobs of all pools. The store must already have the configured storage classes.
+/// Runs the parity jobs. The store must already have the configured parity. Never returns.
 pub fn run_parity(
     runner: Arc<JobRunner>,
     cluster_state: Arc<ClusterState>,
     store: Arc<Store>,
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let mut pools = Vec::new();
-        for id in store.pool_ids() {
-            pools.extend(store.reencoder(id).map(|reencoder| PoolParity {
-                id,
-                runner: &runner,
-                cluster_state: &cluster_state,
-                store: &store,
-                reencoder,
-                healthy_since: Mutex::default(),
-                needs_scan: AtomicBool::new(false),
-                is_reclaiming: AtomicBool::new(false),
-            }));
-        }
-        join_all(pools.iter().map(PoolParity::run)).await;
+        let (runner, cluster_state, store) = (&*runner, &*cluster_state, &*store);
+        let run = |id| {
+            async move {
+                if let Some(reencoder) = store.reencoder(id) {
+                    let parity = NamespaceParity {
+                        id,
+                        runner,
+                        cluster_state,
+                        store,
+                        reencoder,
+                        healthy_since: Mutex::default(),
+                        needs_scan: AtomicBool::new(false),
+                        is_reclaiming: AtomicBool::new(false),
+                    };
+                    parity.run().await;
+                }
+            }
+            .boxed()
+        };
+        store.run_for_each_namespace(run).await;
     })
 }
 
-/// Describes a pool, except for `lowest_stored`. Returns `None` if this node lacks the pool.
-pub fn parity_status(
-    cluster_state: &ClusterState,
-    store: &Store,
-    pool: u16,
-) -> Option<ParityStatus> {
+/// Describes the parity of the current rows, except for `lowest_stored`.
+pub fn parity_status(cluster_state: &ClusterState, store: &Store) -> ParityStatus {
     let state = cluster_state.view();
-    let stored = stored_parity(&state, pool);
-    let configured = configured_parity(store, pool)?;
-    let partitions = store
-        .partition_ids()
-        .into_iter()
-        .filter(|id| id >> 16 == usize::from(pool));
+    let namespace = state.layout.namespace;
+    let stored = stored_parity(&state, namespace);
+    let configured = configured_parity(&state, store);
+    let partitions = store.partition_ids(namespace).into_iter();
     let scans = Vec::from_iter(partitions.map(|id| ScanState::load(cluster_state, id)));
-    Some(ParityStatus {
-        pool,
+    ParityStatus {
         configured,
         applied: (stored.applied_scan > 0).then_some(stored.applied),
-        retained: retained_parity(&state, pool)?.max(configured),
+        retained: stored
+            .retained(state.generation, state.layout.width)
+            .max(configured),
         lowest_stored: None,
         pending: scans.iter().any(|scan| scan.is_pending(&stored)),
         failed_versions: scans.iter().map(ScanState::failed_versions).sum(),
-    })
+    }
 }
 
-fn stored_parity(state: &State, pool: u16) -> StoredParity {
-    state.jobs.parity.get(&pool).copied().unwrap_or_default()
+fn stored_parity(state: &State, namespace: u16) -> StoredParity {
+    state
+        .jobs
+        .parity
+        .get(&namespace)
+        .copied()
+        .unwrap_or_default()
 }
 
-fn retained_parity(state: &State, pool: u16) -> Option<ClassParity> {
-    let width = state.layouts.get(&pool)?.width;
-    Some(stored_parity(state, pool).retained(state.generation, width))
+/// Returns the parity that is never reclaimed, or `None` if keys are leaving the namespace.
+fn retained_parity(state: &State, namespace: u16) -> Option<ClassParity> {
+    let stored = stored_parity(state, namespace);
+    (state.layout.namespace == namespace)
+        .then(|| stored.retained(state.generation, state.layout.width))
 }
 
-fn configured_parity(store: &Store, pool: u16) -> Option<ClassParity> {
-    let classes = store.classes(pool)?;
-    Some(ClassParity {
-        standard: classes.standard.parity().try_into().ok()?,
-        reduced: classes.reduced.parity().try_into().ok()?,
-    })
+fn configured_parity(state: &State, store: &Store) -> ClassParity {
+    let classes = state.layout.classes(store.parity());
+    let parity = |geometry: Geometry| u8::try_from(geometry.parity()).unwrap_or(u8::MAX);
+    ClassParity {
+        standard: parity(classes.standard),
+        reduced: parity(classes.reduced),
+    }
 }
 
-/// What the jobs of one pool share.
-struct PoolParity<'a> {
+/// What the jobs of one namespace share.
+struct NamespaceParity<'a> {
     id: u16,
     runner: &'a JobRunner,
     cluster_state: &'a ClusterState,
@@ -111,12 +121,13 @@ struct PoolParity<'a> {
     is_reclaiming: AtomicBool,
 }
 
-impl PoolParity<'_> {
+impl NamespaceParity<'_> {
     fn run(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            let [reclaim, scan] = ["reclaim", "scan"].map(|job| format!("pool {}, {job}", self.id));
-            let reclaim = self.runner.run(JobKind::Parity, &reclaim, ReclaimJob(self));
-            let scan = self.runner.run(JobKind::Parity, &scan, ScanJob::new(self));
+            let reclaim = self
+                .runner
+                .run(JobKind::Parity, "reclaim", ReclaimJob(self));
+            let scan = self.runner.run(JobKind::Parity, "scan", ScanJob::new(self));
             join3(self.monitor(), reclaim, scan).await;
         })
     }
@@ -129,9 +140,10 @@ impl PoolParity<'_> {
         self.needs_scan.fetch_or(*has_work.get(), Ordering::Relaxed);
         loop {
             let since = self.healthy_since.lock().unwrap_or_else(Instant::now);
-            *self.healthy_since.lock() = self.reencoder.is_ready().then_some(since);
-            if let Some(retained) = retained_parity(&self.cluster_state.view(), self.id)
-                && let Some(configured) = configured_parity(self.store, self.id)
+            *self.healthy_since.lock() = self.is_ready().then_some(since);
+            let state = self.cluster_state.view();
+            let configured = configured_parity(&state, self.store);
+            if let Some(retained) = retained_parity(&state, self.id)
                 && retained.max(configured) != retained
             {
                 self.propose(ParityChange::Observe(configured)).await;
@@ -158,11 +170,16 @@ impl PoolParity<'_> {
         self.cluster_state.propose(command).await.is_ok()
     }
 
+    /// Returns whether all drives are healthy, and no change of width is in progress.
+    fn is_ready(&self) -> bool {
+        self.cluster_state.view().layout.previous.is_none() && self.reencoder.is_ready()
+    }
+
     /// Returns whether the drives have been healthy for the configured time.
     fn may_reclaim(&self) -> bool {
         let delay = self.runner.config.current().reclaim_delay;
         let healthy = self.healthy_since.lock().zip(delay);
-        healthy.is_some_and(|(since, delay)| since.elapsed() >= delay) && self.reencoder.is_ready()
+        healthy.is_some_and(|(since, delay)| since.elapsed() >= delay) && self.is_ready()
     }
 
     /// Returns the limits that raise parity to `min`, and reclaim only what no setting asked for.
@@ -170,8 +187,8 @@ impl PoolParity<'_> {
         if self.cluster_state.is_stalled() {
             return Err("there is no Raft quorum, so the parity settings may be outdated".into());
         }
-        let max =
-            retained_parity(&self.cluster_state.view(), self.id).ok_or("the pool has no layout")?;
+        let max = retained_parity(&self.cluster_state.view(), self.id)
+            .ok_or("the width is being changed")?;
         Ok(ParityLimits {
             standard_min: min.standard,
             standard_max: max.standard,
@@ -210,12 +227,12 @@ impl PoolParity<'_> {
 }
 
 /// Reclaims the extra parity of the versions that the store tracks.
-struct ReclaimJob<'a>(&'a PoolParity<'a>);
+struct ReclaimJob<'a>(&'a NamespaceParity<'a>);
 
 impl Job for ReclaimJob<'_> {
     async fn wait_for_work(&mut self, progress: &Progress) -> Result<(), JobError> {
-        let pool = self.0;
-        while pool.reencoder.tracked_len() == 0 || !pool.may_reclaim() {
+        let namespace = self.0;
+        while namespace.reencoder.tracked_len() == 0 || !namespace.may_reclaim() {
             progress.finish_pass();
             sleep(POLL_INTERVAL).await;
         }
@@ -226,31 +243,33 @@ impl Job for ReclaimJob<'_> {
         };
         progress.set(
             done,
-            Extent::Items(done + pool.reencoder.tracked_len() as u64),
+            Extent::Items(done + namespace.reencoder.tracked_len() as u64),
         );
         Ok(())
     }
 
     async fn step(&mut self, progress: &Progress) -> Result<Step, JobError> {
-        let pool = self.0;
-        let limits = pool.limits(ClassParity::default())?;
+        let namespace = self.0;
+        let limits = namespace.limits(ClassParity::default())?;
         let next = || {
-            pool.reencoder
+            namespace
+                .reencoder
                 .take_tracked()
                 .inspect(|_| progress.advance(1))
         };
-        pool.is_reclaiming.store(true, Ordering::Relaxed);
-        let failed = pool.change_versions(next, limits, progress).await;
-        pool.needs_scan
+        namespace.is_reclaiming.store(true, Ordering::Relaxed);
+        let failed = namespace.change_versions(next, limits, progress).await;
+        namespace
+            .needs_scan
             .fetch_or(!failed.is_empty(), Ordering::Relaxed);
-        pool.is_reclaiming.store(false, Ordering::Relaxed);
-        Ok(match pool.reencoder.tracked_len() {
+        namespace.is_reclaiming.store(false, Ordering::Relaxed);
+        Ok(match namespace.reencoder.tracked_len() {
             0 => Step::PassFinished,
             _ => Step::Continue,
         })
     }
 
-    /// After a restart, [`PoolParity::monitor`] requests a scan for the remaining versions.
+    /// After a restart, [`NamespaceParity::monitor`] requests a scan for the remaining versions.
     async fn checkpoint(&mut self, _: &Progress) -> Result<(), JobError> {
         Ok(())
     }

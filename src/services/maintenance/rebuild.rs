@@ -1,9 +1,11 @@
-//! Runs the rebuild of this node's positions in one pool. Pools are rebuilt in parallel.
+//! Runs the rebuild of this node's positions. During a change of width, the old and the new rows are
+//! rebuilt in parallel.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use admin_types::jobs::JobKind;
+use futures_util::FutureExt;
 use store::{Rebuild, RebuildStep, Store};
 use support::Backoff;
 use tokio::sync::watch;
@@ -16,23 +18,33 @@ use crate::stats::{MaintenanceStats, RebuildProgress};
 /// The limit of the backoff between short rounds. A long round is followed by a longer delay.
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
 
-/// Rebuilds the drives of `pool` whenever they need it, and signals the end of each round.
+/// Rebuilds this node's positions whenever they need it, and signals the end of each round.
 pub(crate) async fn run(
     runner: Arc<JobRunner>,
     store: Arc<Store>,
     stats: Arc<MaintenanceStats>,
-    pool: u16,
     rebuilt_tx: watch::Sender<()>,
 ) {
-    let key = format!("jobs/rebuild/{pool}");
+    let run = |namespace| run_namespace(&runner, &store, &stats, namespace, &rebuilt_tx).boxed();
+    store.run_for_each_namespace(run).await;
+}
+
+async fn run_namespace(
+    runner: &JobRunner,
+    store: &Store,
+    stats: &MaintenanceStats,
+    namespace: u16,
+    rebuilt_tx: &watch::Sender<()>,
+) {
+    let key = format!("jobs/rebuild/{namespace:02}");
     let create_job = async || {
         let config = runner.config.current();
-        let checkpoint = LocalCheckpoint::<IndexPosition>::load(&store, &key).await;
+        let checkpoint = LocalCheckpoint::<IndexPosition>::load(store, &key).await;
         RebuildJob {
-            store: &store,
-            stats: &stats,
-            pool,
-            rebuilt_tx: &rebuilt_tx,
+            store,
+            stats,
+            namespace,
+            rebuilt_tx,
             rebuild: None,
             round_started: Instant::now(),
             done_at_start: checkpoint.get().done,
@@ -44,20 +56,19 @@ pub(crate) async fn run(
         }
     };
     loop {
-        while !store.healer().needs_rebuild(pool) {
+        while !store.healer().needs_rebuild(namespace) {
             sleep(runner.config.current().poll_interval).await;
         }
         runner
-            .run_alone(JobKind::Heal, &format!("pool {pool}"), create_job().await)
+            .run_alone(JobKind::Heal, "rebuild", create_job().await)
             .await;
-        stats.set_rebuild_progress(pool, None);
     }
 }
 
 struct RebuildJob<'a> {
     store: &'a Store,
     stats: &'a MaintenanceStats,
-    pool: u16,
+    namespace: u16,
     rebuilt_tx: &'a watch::Sender<()>,
     checkpoint: LocalCheckpoint<IndexPosition>,
     /// `None` before the first step and after the last.
@@ -73,21 +84,27 @@ struct RebuildJob<'a> {
     has_repeated: bool,
 }
 
+impl Drop for RebuildJob<'_> {
+    fn drop(&mut self) {
+        self.stats.set_rebuild_progress(self.namespace, None);
+    }
+}
+
 impl RebuildJob<'_> {
     /// Waits for the next round, unless the drives change first.
     async fn wait_for_next_round(&mut self, delay: Duration, progress: &Progress) {
         progress.set_waiting("the next attempt to rebuild the remaining keys");
         let deadline = Instant::now() + delay;
-        let offline = self.store.healer().offline_drives_in(self.pool);
+        let offline = self.store.healer().offline_drives_in(self.namespace);
         while Instant::now() < deadline
-            && self.store.healer().offline_drives_in(self.pool) >= offline
+            && self.store.healer().offline_drives_in(self.namespace) >= offline
             && !self.rebuild.as_ref().is_some_and(Rebuild::is_outdated)
         {
             sleep(delay.min(Duration::from_secs(1))).await;
         }
         self.round_started = Instant::now();
         self.done_at_start = 0;
-        progress.set(0, Extent::RebuildKeys(self.pool));
+        progress.set(0, Extent::RebuildKeys);
     }
 }
 
@@ -100,16 +117,19 @@ impl Job for RebuildJob<'_> {
             Some(rebuild) if !rebuild.is_outdated() => return Ok(()),
             Some(rebuild) => Some(rebuild.position()),
             None => {
-                progress.set(self.done_at_start, Extent::RebuildKeys(self.pool));
+                progress.set(self.done_at_start, Extent::RebuildKeys);
                 self.checkpoint.get().position.clone()
             }
         };
-        self.rebuild = self.store.healer().rebuild(self.pool, position.as_deref());
+        self.rebuild = self
+            .store
+            .healer()
+            .rebuild(self.namespace, position.as_deref());
         Ok(())
     }
 
     async fn step(&mut self, progress: &Progress) -> Result<Step, JobError> {
-        let is_needed = self.store.healer().needs_rebuild(self.pool);
+        let is_needed = self.store.healer().needs_rebuild(self.namespace);
         let Some(rebuild) = self.rebuild.as_mut().filter(|_| is_needed) else {
             // The checkpoint stays, because an offline drive may return.
             return Ok(Step::Exit);
@@ -129,7 +149,8 @@ impl Job for RebuildJob<'_> {
             resumed_at: self.done_at_start,
             elapsed,
         };
-        self.stats.set_rebuild_progress(self.pool, Some(current));
+        self.stats
+            .set_rebuild_progress(self.namespace, Some(current));
         if next == RebuildStep::Continue {
             return Ok(Step::Continue);
         }

@@ -1,15 +1,16 @@
-//! Relocates keys after their slots are reassigned to another pool (decision 0010).
+//! Relocates keys to the new rows during a change of width (decisions 0010 and 0106).
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use admin_types::jobs::JobKind;
-use cluster_state::{ClusterState, Command, PoolChange, Pools, RelocationStats};
+use cluster_state::{ClusterState, Command};
 use futures_util::future::BoxFuture;
-use store::{RelocationPass, RelocationPassStats, SlotPool, Store};
+use layout::{LayoutChange, RelocationStats};
+use store::{RelocationPass, Store};
 use support::Backoff;
 use tokio::time::{Instant, sleep};
+use types::{Epoch, Slot};
 
 use crate::runner::checkpoint::{IndexPosition, LocalCheckpoint};
 use crate::runner::{Extent, Job, JobError, JobRunner, Progress, Step, save_checkpoint};
@@ -17,15 +18,6 @@ use crate::runner::{Extent, Job, JobError, JobRunner, Progress, Step, save_check
 /// The longest delay after passes that moved nothing, for example because of an offline drive or an
 /// open upload.
 const STALLED_DELAY_MAX: Duration = Duration::from_secs(20);
-
-/// Returns each slot's owning pool and, during a relocation, its previous pool.
-pub fn slot_owners(pools: &Pools) -> Vec<SlotPool> {
-    let owner = |(slot, pool): (u16, &u16)| SlotPool {
-        pool: *pool,
-        relocating_from: pools.relocations.get(&slot).copied(),
-    };
-    (0..).zip(&pools.slot_owners).map(owner).collect()
-}
 
 /// Moves the keys of this process's relocating slots, and records finished slots in the cluster
 /// state. Never returns.
@@ -40,13 +32,12 @@ pub fn run_relocation(
             cluster_state: &cluster_state,
             store: &store,
             poll_interval,
-            checkpoint: LocalCheckpoint::load(&store, "jobs/rebalance").await,
+            checkpoint: LocalCheckpoint::load(&store, "jobs/relocation").await,
             backoff: Backoff::new(poll_interval, STALLED_DELAY_MAX),
             not_before: Instant::now(),
             pass: None,
-            started_ms: 0,
         };
-        runner.run(JobKind::Rebalance, "", job).await;
+        runner.run(JobKind::Relocation, "", job).await;
     })
 }
 
@@ -58,46 +49,21 @@ struct RelocationJob<'a> {
     backoff: Backoff,
     not_before: Instant,
     pass: Option<RelocationPass<'a>>,
-    /// When the last pass started, in Unix milliseconds.
-    started_ms: u64,
 }
 
 impl RelocationJob<'_> {
-    fn has_work(&self) -> bool {
-        self.store.relocator().has_work() && !self.cluster_state.view().pools.is_relocation_paused()
-    }
-
-    /// Adds the moves since the last report to the totals in the cluster state.
-    async fn report_moves(&self) {
-        for (pool, [objects, versions, bytes]) in self.store.counters().take_unreported_moves() {
-            let moved = RelocationStats {
-                objects,
-                versions,
-                bytes,
-                from_ms: self.started_ms,
-                until_ms: self.cluster_state.now().as_millis(),
-            };
-            let progress = Command::Pools(PoolChange::Progress { pool, moved });
-            if let Err(error) = self.cluster_state.propose(progress).await {
-                tracing::debug!(pool, %error, "failed to report pool relocation progress");
-            }
+    /// Records finished slots, and what has moved since the last report, in the cluster state.
+    async fn report(&self, finished: &[(Slot, Epoch)]) -> Result<(), JobError> {
+        let moved = self.store.counters().take_unreported_moves();
+        if finished.is_empty() && moved == RelocationStats::default() {
+            return Ok(());
         }
-    }
-
-    async fn finish_slots(&self, stats: &RelocationPassStats) -> Result<(), JobError> {
-        if !stats.finished_slots.is_empty() {
-            let finished = stats.finished_slots.iter();
-            let slots = finished
-                .map(|(slot, grant)| (slot.number(), grant.as_u64()))
-                .collect();
-            self.cluster_state
-                .propose(Command::Pools(PoolChange::FinishRelocation { slots }))
-                .await?;
-            tracing::info!(
-                slots = stats.finished_slots.len(),
-                "finished relocating slots"
-            );
-        }
+        let finished = finished
+            .iter()
+            .map(|(slot, grant)| (slot.number(), grant.as_u64()))
+            .collect();
+        let change = LayoutChange::Relocated { finished, moved };
+        self.cluster_state.propose(Command::Layout(change)).await?;
         Ok(())
     }
 }
@@ -106,7 +72,7 @@ impl Job for RelocationJob<'_> {
     async fn wait_for_work(&mut self, progress: &Progress) -> Result<(), JobError> {
         while self.pass.is_none() {
             sleep(self.poll_interval).await;
-            if !self.has_work() {
+            if !self.store.relocator().has_work() {
                 self.backoff.reset();
                 self.not_before = Instant::now();
                 progress.finish_pass();
@@ -114,24 +80,19 @@ impl Job for RelocationJob<'_> {
                 progress.set_waiting("offline drives, open uploads or free space");
             } else {
                 let IndexPosition { position, done } = self.checkpoint.get();
-                let sources: BTreeSet<u16> = self
-                    .cluster_state
-                    .view()
-                    .pools
-                    .relocations
-                    .values()
-                    .copied()
-                    .collect();
-                progress.set(*done, Extent::PoolKeys(sources));
+                progress.set(*done, Extent::AllKeys);
                 self.pass = Some(self.store.relocator().pass(position.as_deref()));
-                self.started_ms = self.cluster_state.now().as_millis();
             }
         }
         Ok(())
     }
 
     async fn step(&mut self, progress: &Progress) -> Result<Step, JobError> {
-        let Some(mut pass) = self.pass.take().filter(|_| self.has_work()) else {
+        let Some(mut pass) = self
+            .pass
+            .take()
+            .filter(|_| self.store.relocator().has_work())
+        else {
             return Ok(Step::PassFinished);
         };
         let before = pass.stats().clone();
@@ -150,7 +111,7 @@ impl Job for RelocationJob<'_> {
             tracing::info!(
                 moved = stats.moved,
                 remaining = stats.remaining,
-                "relocating keys between pools"
+                "rewriting objects at the new width"
             );
         }
         if stats.moved == 0 && stats.finished_slots.is_empty() {
@@ -159,7 +120,7 @@ impl Job for RelocationJob<'_> {
             self.backoff.reset();
         }
         save_checkpoint(self, progress).await;
-        self.finish_slots(stats).await?;
+        self.report(&stats.finished_slots).await?;
         Ok(Step::PassFinished)
     }
 
@@ -169,7 +130,9 @@ impl Job for RelocationJob<'_> {
             .checkpoint
             .save(self.store, IndexPosition::new(position, progress))
             .await;
-        self.report_moves().await;
+        if let Err(error) = self.report(&[]).await {
+            tracing::debug!(%error, "failed to report the progress of the change of width");
+        }
         saved
     }
 }

@@ -142,7 +142,7 @@ impl JobRunner {
     /// Like [`Self::run`], for a job that uses only the drives of one partition.
     /// It does not take turns with other jobs, so its speed applies to each drive.
     pub(crate) async fn run_for_set(&self, kind: JobKind, set: usize, job: impl Job) {
-        let target = format!("pool {}, set {}", set >> 16, set & 0xffff);
+        let target = format!("set {}", set & 0xffff);
         self.run_alone(kind, &target, job).await;
     }
 

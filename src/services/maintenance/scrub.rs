@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use admin_types::jobs::JobKind;
-use futures_util::future::{BoxFuture, select};
+use futures_util::future::{BoxFuture, FutureExt, join_all, select};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use store::{Scrub, Store};
@@ -64,12 +64,23 @@ impl Scrubber {
         })
     }
 
-    /// Scrubs `set` whenever it is assigned to this node. Never returns.
-    pub(crate) async fn run_set(self: Arc<Self>, set: usize) {
+    /// Scrubs each partition whenever it is assigned to this node. Never returns.
+    pub(crate) async fn run(self: Arc<Self>) {
+        let scrubber = &*self;
+        let run_sets = |namespace| {
+            let sets = scrubber.store.partition_ids(namespace).into_iter();
+            join_all(sets.map(|set| scrubber.run_set(set)))
+                .map(drop)
+                .boxed()
+        };
+        self.store.run_for_each_namespace(run_sets).await;
+    }
+
+    async fn run_set(&self, set: usize) {
         loop {
             self.wait_for_assignment(set, true).await;
             let job = ScrubJob {
-                scrubber: &self,
+                scrubber: self,
                 set,
                 state: self.load(set),
                 scrub: None,
@@ -181,15 +192,10 @@ impl Job for ScrubJob<'_> {
         }
         let is_complete = !std::mem::take(&mut self.state.has_skipped_drive);
         if !is_complete {
-            tracing::warn!(
-                pool = self.set >> 16,
-                set = self.set & 0xffff,
-                "{SKIPPED_DRIVE}"
-            );
+            tracing::warn!(set = self.set & 0xffff, "{SKIPPED_DRIVE}");
             progress.record_errors(1, SKIPPED_DRIVE);
         }
         tracing::info!(
-            pool = self.set >> 16,
             set = self.set & 0xffff,
             record_keys = found.keys,
             repaired = found.repaired,

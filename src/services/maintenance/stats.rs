@@ -100,9 +100,14 @@ impl MaintenanceStats {
         self.last_scan_keys.load(Ordering::Relaxed)
     }
 
-    /// Returns the progress of this node's rebuilds, by pool ID.
-    pub fn rebuilds(&self) -> BTreeMap<u16, RebuildProgress> {
-        self.rebuilds.lock().clone()
+    /// Returns the progress of this node's rebuild. During a change of width there can be two, and
+    /// this is the one that has done fewer keys.
+    pub fn rebuild_progress(&self) -> Option<RebuildProgress> {
+        self.rebuilds
+            .lock()
+            .values()
+            .copied()
+            .min_by_key(|rebuild| rebuild.done)
     }
 
     /// Returns how often all erasure sets have been scrubbed, by any nodes.
@@ -214,11 +219,11 @@ impl MaintenanceStats {
         self.scrubs.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(crate) fn set_rebuild_progress(&self, pool: u16, progress: Option<RebuildProgress>) {
+    pub(crate) fn set_rebuild_progress(&self, namespace: u16, progress: Option<RebuildProgress>) {
         let mut rebuilds = self.rebuilds.lock();
         match progress {
-            Some(progress) => rebuilds.insert(pool, progress),
-            None => rebuilds.remove(&pool),
+            Some(progress) => rebuilds.insert(namespace, progress),
+            None => rebuilds.remove(&namespace),
         };
     }
 }

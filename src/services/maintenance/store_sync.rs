@@ -1,6 +1,5 @@
-//! Applies leases, layouts and drive admissions from the cluster state to the store.
+//! Applies leases, the layout and drive admissions from the cluster state to the store.
 
-use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,8 +10,6 @@ use store::Store;
 use tokio::sync::watch;
 use tokio::time::{interval, timeout};
 use types::{Epoch, NodeId, Slot, StartId};
-
-use crate::relocation::slot_owners;
 
 /// How often to check for leases that drives have rejected.
 const LEASE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
@@ -25,8 +22,8 @@ pub struct StoreSync {
     start: StartId,
     leases: Vec<Lease>,
     generation: u16,
-    /// What was last applied to each pool.
-    layouts: BTreeMap<u16, (ChangeToken<Layout>, Vec<Admission>)>,
+    /// What was last applied.
+    layout: Option<(ChangeToken<Layout>, Vec<Admission>)>,
 }
 
 impl StoreSync {
@@ -37,19 +34,22 @@ impl StoreSync {
             start,
             leases: Vec::new(),
             generation: 0,
-            layouts: BTreeMap::new(),
+            layout: None,
         }
     }
 
     /// Applies the changes since the last call.
     pub fn apply(&mut self, state: &State, store: &Store) {
-        // Slot ownership comes first, because a lease uses the owning pool set before its grant.
-        store.set_slot_pools(&slot_owners(&state.pools));
-        let changed = Vec::from_iter(layouts(state).filter(|(pool, _, admissions)| {
-            let current = (state.layouts[pool].change_token(), admissions.clone());
-            self.layouts.insert(*pool, current.clone()) != Some(current)
-        }));
-        store.apply_layouts(&changed, || self.apply_leases(state, store));
+        let admissions = state.admissions();
+        let current = Some((state.layout.change_token(), admissions.clone()));
+        if self.layout == current {
+            self.apply_leases(state, store);
+        } else {
+            self.layout = current;
+            store.apply_layout(&state.layout, &admissions, || {
+                self.apply_leases(state, store)
+            });
+        }
     }
 
     fn apply_leases(&mut self, state: &State, store: &Store) {
@@ -149,14 +149,7 @@ pub fn catch_up(
     })
 }
 
-/// Applies all layouts to a store that has no leases yet.
-pub fn apply_layouts(state: &State, store: &Store) {
-    store.apply_layouts(&Vec::from_iter(layouts(state)), || {});
-}
-
-fn layouts(state: &State) -> impl Iterator<Item = (u16, &Layout, Vec<Admission>)> {
-    state
-        .layouts
-        .iter()
-        .map(|(pool, layout)| (*pool, &**layout, state.admissions(*pool)))
+/// Applies the layout to a store that has no leases yet.
+pub fn apply_layout(state: &State, store: &Store) {
+    store.apply_layout(&state.layout, &state.admissions(), || {});
 }

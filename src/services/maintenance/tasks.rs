@@ -56,18 +56,13 @@ impl Maintenance {
         ));
         tasks.spawn(expiry::run(Arc::clone(&runner), Arc::clone(&store)));
         let scrubber = Scrubber::new(Arc::clone(&runner), Arc::clone(&store), Arc::clone(&stats));
-        for set in store.partition_ids() {
-            tasks.spawn(Arc::clone(&scrubber).run_set(set));
-        }
-        for pool in store.pool_ids() {
-            tasks.spawn(rebuild::run(
-                Arc::clone(&runner),
-                Arc::clone(&store),
-                Arc::clone(&stats),
-                pool,
-                rebuilt_tx.clone(),
-            ));
-        }
+        tasks.spawn(Arc::clone(&scrubber).run());
+        tasks.spawn(rebuild::run(
+            Arc::clone(&runner),
+            store,
+            Arc::clone(&stats),
+            rebuilt_tx,
+        ));
         tasks.spawn(scrubber.count_scrubs());
         Self {
             runner,
@@ -162,11 +157,9 @@ mod tests {
     use drive::{Drive, Fault, Identity, MemoryDrive, RecordKey};
     use futures_util::StreamExt;
     use store::{
-        HealDepth, ObjectMetadata, Preconditions, PutParams, SetConfig, StoreServices, Versioning,
+        HealDepth, ObjectMetadata, Preconditions, PutParams, StoreConfig, StoreServices, Versioning,
     };
-    use types::{
-        BucketId, DeploymentId, DriveId, Epoch, Geometry, ObjectKey, Slot, StorageClass, Timestamp,
-    };
+    use types::{BucketId, DeploymentId, DriveId, Epoch, ObjectKey, Slot, StorageClass, Timestamp};
 
     use super::*;
     use crate::{HealJob, MaintenanceConfig};
@@ -193,9 +186,7 @@ mod tests {
             let identity = Identity {
                 deployment: DeploymentId::from_bytes([1; 16]),
                 drive: DriveId::from_bytes([drive_index; 16]),
-                pool: 0,
-                set: 0,
-                drive_index,
+                number: drive_index.into(),
             };
             MemoryDrive::new(identity, u64::from(drive_index))
         };
@@ -204,19 +195,16 @@ mod tests {
 
     fn store(members: &[MemoryDrive], epoch: u64) -> Arc<Store> {
         let drives = members.iter().cloned();
-        let geometry = Geometry::new(2, 2).unwrap();
-        let config = SetConfig {
+        let config = StoreConfig {
             deployment: DeploymentId::from_bytes([1; 16]),
-            pool: 0,
             drives: drives
                 .map(|drive| Arc::new(drive) as Arc<dyn Drive>)
                 .collect(),
-            nodes: Vec::new(),
-            standard: geometry,
-            reduced: geometry,
+            layout: &layout::Layout::new(4, 2, [1; 4]),
+            parity: placement::ConfiguredParity::default(),
             membership: Epoch::default(),
         };
-        let store = Store::new(config.deployment, vec![config], StoreServices::fixture());
+        let store = Store::new(config, StoreServices::fixture());
         for slot in 0..Slot::COUNT {
             store.grant(Slot::new(slot), Epoch::new(0, epoch));
         }
@@ -453,7 +441,6 @@ mod tests {
         sleep_secs(10).await;
         assert!(maintenance.stats().heal_scans() > before);
         let pos = store::VerifiedDrive {
-            pool: 0,
             drive: 1,
             membership_epoch: Epoch::default(),
         };

@@ -65,19 +65,15 @@ impl Error {
 /// The boxed future that drive operations return.
 pub type DriveFuture<T> = Pin<Box<dyn Future<Output = Result<T, Error>> + Send>>;
 
-/// The identity and position of a drive, as stored in `sarsen.json`.
+/// The identity of a drive, as stored in `sarsen.json`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Identity {
     /// The deployment that the drive belongs to.
     pub deployment: DeploymentId,
     /// The drive's unique ID.
     pub drive: DriveId,
-    /// Zero-based pool index.
-    pub pool: u16,
-    /// Zero-based index of the erasure set within the pool.
-    pub set: u16,
-    /// Zero-based index of the drive within the set.
-    pub drive_index: u8,
+    /// Its index in the deployment's list of drives. A replacement takes over the number.
+    pub number: u16,
 }
 
 /// The operating state of a drive.
@@ -313,9 +309,9 @@ pub struct WatermarkUpdate {
     pub watermarks: Vec<CommitWatermark>,
     /// Per slot, the epoch below which a heal scan found every record committed and on all drives.
     pub floors: Vec<(Slot, Epoch)>,
-    /// The `(drive number, log position)` that other drives of the pool have acknowledged. Stored in
-    /// the next batch header, so that a rolled-back drive can be detected. Of two numbers that are
-    /// equal modulo 16, a drive may keep only the later.
+    /// The `(drive number, log position)` that other drives have acknowledged. Stored in the next
+    /// batch header, so that a rolled-back drive can be detected. Of two numbers that are equal
+    /// modulo 16, a drive may keep only the later.
     pub peer_positions: Vec<(u16, u64)>,
 }
 
@@ -353,8 +349,8 @@ pub struct Scan {
     /// Soft limit on the page size, which never splits a key. A page may be shorter, or even
     /// empty, before the scan ends.
     pub max_records: usize,
-    /// The sender's membership index for the pool. The drive's node rejects the request if it knows
-    /// a higher one (commit rule 12, moves).
+    /// The sender's membership index for the layout. The drive's node rejects the request if it
+    /// knows a higher one (commit rule 12, moves).
     pub membership: Epoch,
 }
 

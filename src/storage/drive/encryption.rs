@@ -161,9 +161,7 @@ pub(crate) mod tests {
         Identity {
             deployment: DeploymentId::from_bytes([deployment; 16]),
             drive: DriveId::from_bytes([drive; 16]),
-            pool: 0,
-            set: 0,
-            drive_index: 0,
+            number: 0,
         }
     }
 

@@ -16,7 +16,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 ///
 /// Failpoints are always compiled in, but do nothing until the file named by `DRIVE_FAILPOINT`
 /// exists. The file contains `point:n:drives`. From then on each drive counts its hits of `point`.
-/// At the `n`th hit, the first `drives` drives of the set continue and the others block. The
+/// At the `n`th hit, the first `drives` drives continue and the others block. The
 /// process aborts once the continuing drives finish the operation or become idle. A test can
 /// therefore produce every state between "no drive has the write" and "all drives have it".
 ///
@@ -33,7 +33,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone, Default)]
 pub struct Failpoints {
     trap: Option<Arc<Trap>>,
-    drive: u8,
+    drive: u16,
 }
 
 /// Failpoint state shared by all drives, armed by the plan file.
@@ -50,14 +50,14 @@ struct Trap {
 struct CrashPlan {
     point: String,
     hit_number: u64,
-    drives: u8,
+    drives: u16,
 }
 
-/// The progress of each drive, by drive index.
+/// The progress of each drive, by drive number.
 #[derive(Debug, Default)]
 struct State {
-    hits: BTreeMap<u8, u64>,
-    finished: BTreeSet<u8>,
+    hits: BTreeMap<u16, u64>,
+    finished: BTreeSet<u16>,
 }
 
 impl Failpoints {
@@ -101,8 +101,8 @@ impl Failpoints {
         trap.state.lock().hits.get(&0).copied().unwrap_or(0)
     }
 
-    /// Returns a handle for the drive with this index.
-    pub(crate) fn for_drive(&self, drive: u8) -> Self {
+    /// Returns a handle for the drive with this number.
+    pub(crate) fn for_drive(&self, drive: u16) -> Self {
         Self {
             trap: self.trap.clone(),
             drive,
@@ -120,7 +120,7 @@ impl Failpoints {
 
 impl Trap {
     #[cold]
-    fn hit(&self, drive: u8, point: &str) {
+    fn hit(&self, drive: u16, point: &str) {
         if !self.file.exists() {
             return;
         }
@@ -167,7 +167,7 @@ impl CrashPlan {
     }
 
     /// Records a hit, and returns whether the drive must block.
-    fn record_hit(&self, state: &mut State, drive: u8, point: &str) -> bool {
+    fn record_hit(&self, state: &mut State, drive: u16, point: &str) -> bool {
         let hits = state.hits.entry(drive).or_default();
         *hits += u64::from(point == self.point);
         if drive >= self.drives {

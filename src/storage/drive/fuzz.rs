@@ -15,9 +15,7 @@ pub(crate) fn drive_keys() -> DriveKeys {
     let identity = Identity {
         deployment: DeploymentId::from_bytes([1; 16]),
         drive: DriveId::from_bytes([2; 16]),
-        pool: 0,
-        set: 0,
-        drive_index: 0,
+        number: 0,
     };
     DriveKeys::new(&identity, &Secret::new(&[3; 32]))
 }

@@ -109,16 +109,14 @@ impl MemoryDrive {
         }
     }
 
-    /// Creates an empty drive at the given position, with fixed IDs.
-    pub fn at(set: u16, drive_index: u8) -> Self {
+    /// Creates an empty drive with this number and fixed IDs.
+    pub fn at(number: u8) -> Self {
         let identity = Identity {
             deployment: DeploymentId::from_bytes([7; 16]),
-            drive: DriveId::from_bytes([drive_index + 1; 16]),
-            pool: 0,
-            set,
-            drive_index,
+            drive: DriveId::from_bytes([number + 1; 16]),
+            number: number.into(),
         };
-        Self::new(identity, u64::from(set) + u64::from(drive_index))
+        Self::new(identity, number.into())
     }
 
     /// Injects a fault.

@@ -103,7 +103,7 @@ impl QueueEntryId {
     /// ```
     pub fn to_bytes(self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(Self::LEN_MAX);
-        bytes.extend(self.change.slot.number().to_be_bytes());
+        bytes.extend(self.change.slot.to_stored().to_be_bytes());
         bytes.extend(self.change.key_hash.to_be_bytes());
         bytes.extend(self.change.seq.to_bytes());
         bytes.extend(self.target.to_be_bytes());
@@ -134,7 +134,6 @@ impl QueueEntryId {
         let (seq, rest) = rest.split_first_chunk()?;
         let (target, rest) = rest.split_first_chunk()?;
         let (queued_at, rest) = rest.split_first_chunk()?;
-        let slot = u16::from_be_bytes(*slot);
         let (kind, rest) = match rest.split_first()? {
             (0, rest) => (QueueEntryKind::Unowned, rest),
             (1, rest) => (QueueEntryKind::OverflowMarker, rest),
@@ -150,16 +149,16 @@ impl QueueEntryId {
                 }
             }
         };
-        let id = (slot < Slot::COUNT).then(|| Self {
+        let id = Self {
             change: ChangeId {
-                slot: Slot::new(slot),
+                slot: Slot::from_stored(u16::from_be_bytes(*slot)),
                 key_hash: u64::from_be_bytes(*key_hash),
                 seq: SequenceNumber::from_bytes(*seq),
             },
             target: u64::from_be_bytes(*target),
             queued_at: Timestamp::from_millis(u64::from_be_bytes(*queued_at)),
             kind,
-        })?;
+        };
         Some((id, rest))
     }
 }

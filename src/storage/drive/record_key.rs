@@ -27,8 +27,10 @@ impl KeySpace {
 /// The key under which the version records of an object, upload or part are stored.
 ///
 /// ```text
-/// bucket ID (8, big endian) ‖ space (1) ‖ key ‖ 0x00 [‖ upload (16) [‖ part (2, big endian)]]
+/// namespace (1) ‖ bucket ID (7) ‖ space (1) ‖ key ‖ 0x00 [‖ upload (16) [‖ part (2)]]
 /// ```
+///
+/// Integers are big endian. The namespace is 0 until [`crate::Namespaced`] sets it.
 ///
 /// Object keys contain no NUL, so no record key is a prefix of another. The index key of a record
 /// appends `!created_seq` and `!seq` (16 bytes each), so the newest record sorts first.
@@ -36,7 +38,7 @@ impl KeySpace {
 pub struct RecordKey(Box<[u8]>);
 
 impl RecordKey {
-    /// Length in bytes of the bucket ID and key space that precede the object key.
+    /// Length in bytes of the namespace, bucket ID and key space that precede the object key.
     pub const PREFIX_LEN: usize = 9;
     /// Length in bytes of the two sequence numbers that end a record's index key.
     pub const SEQ_SUFFIX_LEN: usize = 32;
@@ -107,9 +109,25 @@ impl RecordKey {
         &self.0
     }
 
-    /// Returns the bucket ID.
+    /// Returns the same key in `namespace`, which must be less than [`types::Slot::NAMESPACES`].
+    pub fn in_namespace(&self, namespace: u16) -> Self {
+        let mut bytes = self.0.clone();
+        if let Some(first) = bytes.first_mut() {
+            *first = namespace.to_le_bytes()[0];
+        }
+        Self(bytes)
+    }
+
+    /// Returns the namespace.
+    pub fn namespace(&self) -> u16 {
+        self.0.first().map_or(0, |first| (*first).into())
+    }
+
+    /// Returns the bucket ID, which is the same in all namespaces.
     pub fn bucket(&self) -> BucketId {
-        BucketId::from_u64(self.0.first_chunk().map_or(0, |id| u64::from_be_bytes(*id)))
+        let mut id = self.0.first_chunk().copied().unwrap_or([0; 8]);
+        id[0] = 0;
+        BucketId::from_u64(u64::from_be_bytes(id))
     }
 
     /// Returns the object key.
@@ -182,6 +200,9 @@ impl std::fmt::Debug for RecordKey {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let bucket = self.bucket().as_u64();
         let key = self.key();
+        if self.namespace() != 0 {
+            write!(f, "namespace {}, ", self.namespace())?;
+        }
         write!(f, "bucket {bucket}, key {}", key.escape_ascii())?;
         let upload = self.0.get(Self::PREFIX_LEN + key.len() + 1..);
         match upload.filter(|upload| !upload.is_empty()) {

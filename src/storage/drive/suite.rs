@@ -48,6 +48,9 @@
 //! **Queue entries.** The entries of a commit are stored if and only if its record is. They stay
 //! until a queue write removes them.
 //!
+//! **Namespaces.** Slots that differ only in their namespace share nothing. Every check also holds
+//! through [`crate::Namespaced`].
+//!
 //! **Crashes.** Acknowledged records, files, fences, metadata KV writes and removals survive. An
 //! unacknowledged write survives either completely or not at all.
 
@@ -55,6 +58,7 @@ mod durability;
 mod files;
 mod fixture;
 mod lockstep;
+pub(crate) mod namespaces;
 mod queue;
 mod records;
 mod scans;
@@ -80,6 +84,14 @@ pub trait DriveFactory {
 ///
 /// Panics at the first violation.
 pub async fn run_conformance_suite(factory: &mut impl DriveFactory) {
+    check_one_namespace(factory).await;
+    namespaces::namespaces_are_isolated_across_restarts(factory).await;
+    namespaces::oversized_bucket_id_aliases_no_bucket(factory).await;
+    let newest = None;
+    check_one_namespace(&mut namespaces::NamespacedFactory { factory, newest }).await;
+}
+
+async fn check_one_namespace(factory: &mut impl DriveFactory) {
     records::committed_record_reads_back(factory).await;
     records::commit_is_idempotent_and_rejects_conflicts(factory).await;
     records::long_history_includes_only_first_frames(factory).await;

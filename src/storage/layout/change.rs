@@ -10,8 +10,9 @@ use crate::table::{
     Arrival, ArrivalPhase, DriveEntry, DriveRole, Layout, Move, PositionState, Progress, Row,
     Transfer,
 };
+use crate::width::{RelocationStats, WidthChange};
 
-/// The most drives that a pool can ever have had.
+/// The most drives that a deployment can ever have had.
 const DRIVES_MAX: usize = 8192;
 
 /// A change of a layout, as stored in a Raft entry.
@@ -27,8 +28,20 @@ pub enum LayoutChange {
     /// Replaces the planned moves.
     Schedule(Schedule),
     /// Drops the planned moves, and ends the drains that they leave unfinished. Positions that have
-    /// moved stay where they are.
+    /// moved stay where they are. A change of width is reversed.
     Cancel,
+    /// Replaces all rows, and keeps the present ones until their keys have relocated.
+    ChangeWidth(WidthChange),
+    /// Reports a leaseholder's progress with that relocation.
+    Relocated {
+        /// The slots that have no keys left, each with the epoch of the lease under which that was
+        /// verified. Outdated epochs are ignored.
+        finished: Vec<(u16, u64)>,
+        /// What has moved since the last report.
+        moved: RelocationStats,
+    },
+    /// Drops the previous rows, which have this namespace, once all slots have finished.
+    Retire(u16),
     /// Removes drives for good.
     Remove {
         /// Their numbers.
@@ -112,7 +125,7 @@ pub enum LayoutError {
     #[error("the layout has changed meanwhile; repeat the command")]
     Conflict,
     /// The change is inconsistent.
-    #[error("the change refers to an unknown pool, drive or position")]
+    #[error("the change refers to an unknown drive or position")]
     Malformed,
     /// See [`Layout::is_confirmed`].
     #[error(
@@ -127,6 +140,22 @@ pub enum LayoutError {
         "too few drives would remain to read some objects; bring the drives back or replace them"
     )]
     NoQuorum,
+    /// There are already two sets of rows.
+    #[error("a change of width is in progress; wait until it has finished")]
+    WidthChanging,
+    /// Rows cannot be frozen while a position has no voting drive, nor start with such a position.
+    #[error(
+        "some drives are still being rebuilt or taking over positions; wait for them, and repeat the command"
+    )]
+    Arriving,
+    /// See [`Previous::given_up`](crate::Previous::given_up).
+    #[error(
+        "a drive of the previous layout is lost, so the change of width cannot be cancelled; let it finish"
+    )]
+    Irreversible,
+    /// Namespaces are never reused.
+    #[error("the width has been changed 63 times, which is the limit; migrate to a new deployment")]
+    NoNamespace,
 }
 
 /// The state of the drive that occupies an entry (commit rule 10, drive admission).
@@ -145,10 +174,12 @@ pub struct Context<'a> {
     pub epoch: Epoch,
     /// The admission of each drive.
     pub admissions: &'a [Admission],
+    /// The epoch of each slot's lease.
+    pub grants: &'a [u64],
 }
 
 impl Context<'_> {
-    fn admission(&self, drive: u16) -> Admission {
+    pub(crate) fn admission(&self, drive: u16) -> Admission {
         self.admissions
             .get(usize::from(drive))
             .copied()
@@ -186,13 +217,21 @@ impl Layout {
                 drives,
                 are_destroyed,
             } if was_confirmed || *are_destroyed => {
-                self.remove(drives, *are_destroyed, epoch)?;
+                self.remove(drives, *are_destroyed, context)?;
             }
             LayoutChange::Remove { .. } => return Err(LayoutError::Unconfirmed),
             _ if !was_confirmed => return Err(LayoutError::Unconfirmed),
             LayoutChange::AddDrives { first, drives } => self.add_drives(*first, drives, epoch)?,
             LayoutChange::Schedule(schedule) => self.schedule(schedule, epoch)?,
-            LayoutChange::Cancel => self.cancel(epoch),
+            LayoutChange::Cancel => {
+                self.reverse_relocation(epoch)?;
+                self.cancel(epoch);
+            }
+            LayoutChange::ChangeWidth(change) => self.change_width(change, context)?,
+            LayoutChange::Relocated { finished, moved } => {
+                self.record_relocation(finished, *moved, context)?
+            }
+            LayoutChange::Retire(namespace) => self.retire(*namespace, epoch)?,
             LayoutChange::Step(step, rows) => {
                 let taken = rows
                     .iter()
@@ -217,8 +256,8 @@ impl Layout {
             }
             self.restart_copies(epoch);
         }
-        let has_admitted = self.admit_arrivals(context);
-        if has_admitted || !was_confirmed || !matches!(change, LayoutChange::Stored { .. }) {
+        let has_advanced = self.admit_arrivals(context) | self.advance_relocation();
+        if has_advanced || !was_confirmed || !matches!(change, LayoutChange::Stored { .. }) {
             self.revision = epoch;
         }
         Ok(())
@@ -228,16 +267,16 @@ impl Layout {
         if newer.revision <= self.revision {
             return Err(LayoutError::Conflict);
         }
-        if newer.width != self.width || newer.drives.len() < self.drives.len() {
+        if newer.rows.len() != self.rows.len() || newer.drives.len() < self.drives.len() {
             return Err(LayoutError::Malformed);
         }
         let known = (0..).take(self.drives.len());
         let removed = known.filter(|drive| self.is_removed(*drive)).collect();
         self.clone_from(newer);
+        self.after_restore();
         self.mark_removed(&removed, epoch.as_u64());
         // The leases of the new generation outrank the fences that excluded the restored rows.
-        self.rows
-            .iter_mut()
+        self.all_rows_mut()
             .for_each(|row| row.vacate(epoch.as_u64()));
         Ok(())
     }
@@ -268,12 +307,17 @@ impl Layout {
         Ok(())
     }
 
-    fn schedule(&mut self, schedule: &Schedule, epoch: u64) -> Result<(), LayoutError> {
-        if schedule.based_on != self.plan_revision {
+    /// Returns the drives with the changes of a plan that was computed for `based_on`.
+    pub(crate) fn edited_drives(
+        &self,
+        based_on: u64,
+        changed: &BTreeMap<u16, DriveEntry>,
+    ) -> Result<Vec<DriveEntry>, LayoutError> {
+        if based_on != self.plan_revision {
             return Err(LayoutError::Conflict);
         }
         let mut drives = self.drives.clone();
-        for (drive, next) in &schedule.drives {
+        for (drive, next) in changed {
             let entry = drives.get_mut(usize::from(*drive));
             let is_valid = |entry: &&mut DriveEntry| {
                 entry.node == next.node && ![entry.role, next.role].contains(&DriveRole::Removed)
@@ -283,6 +327,11 @@ impl Layout {
                 .ok_or(LayoutError::Malformed)?
                 .clone_from(next);
         }
+        Ok(drives)
+    }
+
+    fn schedule(&mut self, schedule: &Schedule, epoch: u64) -> Result<(), LayoutError> {
+        let drives = self.edited_drives(schedule.based_on, &schedule.drives)?;
         let is_valid = |planned: &Move| {
             let target = drives.get(usize::from(planned.target));
             planned.position < self.width && target.is_some_and(DriveEntry::accepts_positions)
@@ -317,16 +366,18 @@ impl Layout {
         &mut self,
         drives: &BTreeSet<u16>,
         are_destroyed: bool,
-        epoch: u64,
+        context: &Context<'_>,
     ) -> Result<(), LayoutError> {
+        let epoch = context.epoch.as_u64();
         if drives.iter().any(|drive| self.drive(*drive).is_none()) {
             return Err(LayoutError::Malformed);
         }
-        let is_in_use = |drive: &u16| self.rows.iter().any(|row| row.depends_on(*drive));
-        if !are_destroyed && drives.iter().any(is_in_use) {
+        if !are_destroyed && drives.iter().any(|drive| self.needs_drive(*drive)) {
             return Err(LayoutError::InUse);
         }
-        if !self.survives_removal(drives, self.width.div_ceil(2).into()) {
+        if !self.survives_removal(drives, context.admissions, |width, _| {
+            width.div_ceil(2).into()
+        }) {
             return Err(LayoutError::NoQuorum);
         }
         self.mark_removed(drives, epoch);
@@ -335,7 +386,7 @@ impl Layout {
     }
 
     fn mark_removed(&mut self, drives: &BTreeSet<u16>, epoch: u64) {
-        for row in &mut self.rows {
+        for row in self.all_rows_mut() {
             if row
                 .moves
                 .iter()
@@ -352,6 +403,7 @@ impl Layout {
             entry.role = DriveRole::Removed;
             entry.is_lost = true;
         }
+        self.abandon_removed_rows();
     }
 
     /// Returns `None`, and changes nothing, if the step is not valid.
@@ -486,13 +538,13 @@ impl Layout {
 
 impl Row {
     /// Makes drives reject all requests from nodes that know only an earlier row.
-    fn vacate(&mut self, epoch: u64) {
+    pub(crate) fn vacate(&mut self, epoch: u64) {
         self.membership = epoch;
         self.fence = epoch;
     }
 
     /// Replaces the planned moves by those of `planned` that still fit the row.
-    fn set_moves(&mut self, planned: &[Move], epoch: u64) {
+    pub(crate) fn set_moves(&mut self, planned: &[Move], epoch: u64) {
         let mut drives = self.drives.clone();
         let mut moves = Vec::new();
         for next in planned

@@ -1,4 +1,4 @@
-//! The layout of a pool: which drives store each slot, and how that changes (decision 0103).
+//! The layout of a deployment: which drives store each slot, and how that changes (decision 0103).
 //!
 //! A [`Layout`] is part of the cluster state. It has one [`Row`] of drives per slot, which is that
 //! slot's erasure set. [`Layout::apply`] is its deterministic state machine, and enforces commit
@@ -12,6 +12,7 @@ mod plan;
 mod table;
 #[cfg(test)]
 mod tests;
+mod width;
 
 pub use change::{Admission, Context, LayoutChange, LayoutError, RowRef, Schedule, Step};
 pub use duties::{DriveHealth, NodeView};
@@ -22,3 +23,4 @@ pub use table::{
     Arrival, ArrivalPhase, DriveEntry, DriveRole, Labels, Layout, Move, PositionState, Progress,
     Row, Transfer,
 };
+pub use width::{Previous, RelocationStats, WidthChange};

@@ -9,13 +9,14 @@ use placement::{
 };
 use types::Geometry;
 
-use crate::change::Schedule;
-use crate::table::{DriveEntry, DriveRole, Labels, Layout, Move, Progress};
+use crate::change::{LayoutChange, LayoutError, Schedule};
+use crate::table::{DriveEntry, DriveRole, Labels, Layout, Move, Progress, Row};
+use crate::width::WidthChange;
 
 /// Automatic re-protection fills no drive beyond this share of its capacity.
 const REPAIR_FILL_PERCENT: u64 = 90;
 
-/// Measurements of a pool.
+/// Measurements of a deployment.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Facts {
     /// The erasure code of the standard storage class.
@@ -48,11 +49,16 @@ pub struct Edits {
     pub undrain: BTreeSet<u16>,
     /// New labels, by node.
     pub labels: BTreeMap<u64, Labels>,
+    /// An erasure code of another width, in which all data is rewritten. One of the present width is
+    /// ignored.
+    pub geometry: Option<Geometry>,
 }
 
 /// The space and fault tolerance of a layout when all of its drives are online.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Summary {
+    /// The erasure code of the standard storage class.
+    pub geometry: Geometry,
     /// The usable space, and what each drive cannot use.
     pub capacity: Capacity,
     /// How many nodes, racks and zones may fail.
@@ -65,7 +71,9 @@ pub struct Summary {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Preview {
     /// The change to propose.
-    pub schedule: Schedule,
+    pub change: LayoutChange,
+    /// Its size.
+    pub progress: Progress,
     /// The current layout.
     pub before: Summary,
     /// The layout after all moves.
@@ -73,10 +81,12 @@ pub struct Preview {
 }
 
 impl Preview {
-    /// Returns whether fewer nodes, racks or zones may fail afterwards.
+    /// Returns whether fewer drives, nodes, racks or zones may fail afterwards.
     pub fn lowers_tolerance(&self) -> bool {
         let mut levels = self.before.tolerance.iter().zip(self.after.tolerance);
-        levels.any(|(before, after)| after.reads < before.reads || after.writes < before.writes)
+        self.after.geometry.parity() < self.before.geometry.parity()
+            || levels
+                .any(|(before, after)| after.reads < before.reads || after.writes < before.writes)
     }
 }
 
@@ -86,6 +96,12 @@ pub enum PreviewError {
     /// No layout fits.
     #[error(transparent)]
     Plan(#[from] PlanError),
+    /// The width cannot change now.
+    #[error(transparent)]
+    Layout(#[from] LayoutError),
+    /// Only a drive that was formatted for that purpose can store data alone.
+    #[error("the width must be at least 2, and the parity at most half of it")]
+    Geometry,
     /// This drive would stay in use, but is offline.
     #[error("a drive is offline; bring it back, replace it, or drain it too")]
     Offline(u16),
@@ -175,10 +191,38 @@ impl Layout {
         if !next.can_rebuild_lost(facts) {
             return Err(PreviewError::Unrecoverable);
         }
+        let geometry = edits
+            .geometry
+            .filter(|geometry| geometry.drives() != usize::from(self.width));
+        if let Some(geometry) = geometry {
+            return self.preview_width(next, geometry, facts);
+        }
         let specs = next.specs(facts);
         let limits =
             DomainLimits::for_drives(facts.geometry, &specs).ok_or(PlanError::TooFewDrives)?;
-        let plan = next.plan(facts, &specs, limits, true)?;
+        let preview = self.preview_moves(next.clone(), &specs, limits, facts)?;
+        if !preview.lowers_tolerance() {
+            return Ok(preview);
+        }
+        // The default limits protect against one failure. Keep a higher tolerance if the hardware allows it.
+        let current = self.current_limits(facts);
+        let stricter = DomainLimits(std::array::from_fn(|level| {
+            limits.0[level].min(current.0[level])
+        }));
+        let preserving = self.preview_moves(next, &specs, stricter, facts).ok();
+        Ok(preserving
+            .filter(|other| !other.lowers_tolerance())
+            .unwrap_or(preview))
+    }
+
+    fn preview_moves(
+        &self,
+        mut next: Self,
+        specs: &[DriveSpec],
+        limits: DomainLimits,
+        facts: &Facts,
+    ) -> Result<Preview, PreviewError> {
+        let plan = next.plan(facts, specs, limits, true)?;
         let schedule = self.to_schedule(&next, &plan, facts, true);
         for (slot, row) in (0..).zip(&mut next.rows) {
             for planned in schedule.moves.get(&slot).into_iter().flatten() {
@@ -188,9 +232,74 @@ impl Layout {
             }
         }
         Ok(Preview {
-            schedule,
+            progress: schedule.progress,
+            change: LayoutChange::Schedule(schedule),
             before: self.summarize(facts),
             after: next.summarize(facts),
+        })
+    }
+
+    /// Plans new rows on the drives of `next`. Each key frees its old shards as it relocates, so
+    /// the change needs no space beyond that of its result.
+    fn preview_width(
+        &self,
+        mut next: Self,
+        geometry: Geometry,
+        facts: &Facts,
+    ) -> Result<Preview, PreviewError> {
+        self.check_width_change()?;
+        let parity = u8::try_from(geometry.parity()).ok();
+        let parity = parity
+            .filter(|_| geometry.drives() > 1 && geometry.parity() <= geometry.data())
+            .ok_or(PreviewError::Geometry)?;
+        // A relocation ends with a write in the old row.
+        let is_writable =
+            |row: &Row| row.voters(|drive| facts.is_online(drive)).len() > row.drives.len() / 2;
+        if !self.rows.iter().all(is_writable) {
+            return Err(PreviewError::Unrecoverable);
+        }
+        let recode = |bytes: &u64| {
+            bytes.saturating_mul(facts.geometry.data() as u64) / geometry.data() as u64
+        };
+        let recoded = Facts {
+            geometry,
+            shard_bytes: facts.shard_bytes.iter().map(recode).collect(),
+            ..facts.clone()
+        };
+        let drives = &next.specs(facts);
+        let plan = plan_layout(&PlanRequest {
+            geometry,
+            limits: DomainLimits::for_drives(geometry, drives).ok_or(PlanError::TooFewDrives)?,
+            drives,
+            rows: &vec![vec![None; geometry.drives()]; self.rows.len()],
+            shard_bytes: &recoded.shard_bytes,
+            balances: true,
+        })?;
+        for (row, planned) in next.rows.iter_mut().zip(&plan.rows) {
+            row.drives = planned
+                .iter()
+                .filter_map(|drive| u16::try_from((*drive)?).ok())
+                .collect();
+            // Slots on the same drives then share one row.
+            row.drives.sort_unstable();
+        }
+        let progress = Progress {
+            started_ms: facts.now_ms,
+            moves: 0,
+            bytes: plan.moved_bytes,
+            balances: true,
+        };
+        Ok(Preview {
+            progress,
+            before: self.summarize(facts),
+            after: next.summarize(&recoded),
+            change: LayoutChange::ChangeWidth(WidthChange {
+                based_on: self.plan_revision,
+                drives: self.changed_drives(&next),
+                parity,
+                rows: next.rows.into_iter().map(|row| row.drives).collect(),
+                progress,
+            }),
         })
     }
 
@@ -212,6 +321,7 @@ impl Layout {
             balances: false,
         };
         Summary {
+            geometry: *geometry,
             capacity: Capacity::of(&request),
             tolerance: DomainLevel::ALL
                 .map(|level| Tolerance::of_rows(*geometry, drives, rows, level)),
@@ -478,6 +588,13 @@ impl Layout {
         })
     }
 
+    fn changed_drives(&self, next: &Self) -> BTreeMap<u16, DriveEntry> {
+        let entries = (0..).zip(next.drives.iter().cloned());
+        entries
+            .filter(|(drive, entry)| self.drive(*drive) != Some(entry))
+            .collect()
+    }
+
     fn to_schedule(&self, next: &Self, plan: &Plan, facts: &Facts, balances: bool) -> Schedule {
         let convert = |planned: &placement::Move| {
             let position = u8::try_from(planned.position).ok()?;
@@ -496,13 +613,11 @@ impl Layout {
         for (slot, planned) in plan.moves.iter().filter_map(convert) {
             moves.entry(slot).or_default().push(planned);
         }
-        let changed = (0..).zip(next.drives.iter().cloned());
+
         let arrivals: usize = self.rows.iter().map(|row| row.arrivals.len()).sum();
         Schedule {
             based_on: self.plan_revision,
-            drives: changed
-                .filter(|(drive, entry)| self.drive(*drive) != Some(entry))
-                .collect(),
+            drives: self.changed_drives(next),
             moves,
             progress: Progress {
                 started_ms: facts.now_ms,

@@ -1,14 +1,17 @@
 //! The stored form of a layout, and queries on it.
 
-use crate::change::Admission;
 use std::collections::{BTreeMap, BTreeSet};
 
+use placement::{ConfiguredParity, StorageClasses};
 use quorum::DriveMask;
 use serde::{Deserialize, Serialize};
 use types::{Epoch, Slot};
 
-/// The drives of a pool, and the row of each slot.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+use crate::change::Admission;
+use crate::width::Previous;
+
+/// The drives of a deployment, and the row of each slot. It is empty before bootstrap.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Layout {
     /// The epoch of the last change. A restore keeps it, so that newer copies can be recognized.
     pub revision: u64,
@@ -17,9 +20,18 @@ pub struct Layout {
     pub plan_revision: u64,
     /// The number of positions in each row.
     pub width: u8,
+    /// The parity of the standard storage class, unless one is configured.
+    pub parity: u8,
+    /// The namespace in which drives store the records of these rows.
+    pub namespace: u16,
+    /// The highest namespace that was ever used.
+    pub last_namespace: u16,
+    /// The rows from which keys relocate during a change of width.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub previous: Option<Previous>,
     /// The number of groups of slots that the scrub and lifecycle scans visit independently.
     pub partitions: u16,
-    /// All drives that were ever part of the pool. An entry keeps its index.
+    /// All drives that were ever part of the deployment. An entry keeps its index.
     pub drives: Vec<DriveEntry>,
     /// The rows, by slot.
     #[serde(with = "distinct_rows")]
@@ -251,7 +263,7 @@ impl Row {
         (is_empty || is_return).then_some(next)
     }
 
-    /// Returns the lowest fence for requests, given the admission of each drive of the pool (commit
+    /// Returns the lowest fence for requests, given the admission of each drive (commit
     /// rule 10, drive admission).
     pub fn effective_fence(&self, admissions: &[Admission]) -> u64 {
         let own = self
@@ -264,9 +276,9 @@ impl Row {
 }
 
 impl Layout {
-    /// Returns the layout of a new pool, given the node of each drive. Each row has the `width`
+    /// Returns the layout of a new deployment, given the node of each drive. Each row has the `width`
     /// drives after those of the previous row, so equal drives fill evenly.
-    pub fn new(width: u8, nodes: impl IntoIterator<Item = u64>) -> Self {
+    pub fn new(width: u8, parity: u8, nodes: impl IntoIterator<Item = u64>) -> Self {
         let entry = |node| DriveEntry {
             node,
             ..DriveEntry::default()
@@ -279,15 +291,18 @@ impl Layout {
             ..Row::default()
         };
         Self {
-            revision: 0,
-            plan_revision: 0,
             width,
-            partitions: (count / u16::from(width.max(1))).clamp(1, Slot::COUNT),
+            parity,
+            partitions: partition_count(drives.len(), width),
             drives,
             rows: (0..Slot::COUNT).map(row).collect(),
-            stored: BTreeMap::new(),
-            progress: Progress::default(),
+            ..Self::default()
         }
+    }
+
+    /// Returns the erasure codes of new objects.
+    pub fn classes(&self, configured: ConfiguredParity) -> StorageClasses {
+        configured.classes(self.width, self.parity)
     }
 
     /// Returns the entry of a drive.
@@ -307,16 +322,10 @@ impl Layout {
         (0..).map(Slot::new).zip(&self.rows)
     }
 
-    /// Returns the `(set, index)` by which a drive's identity and the admin API name it.
+    /// Returns the `(set, index)` by which MinIO's clients name a drive.
     pub fn address_of(&self, drive: u16) -> (u16, u8) {
         let width = u16::from(self.width.max(1));
         (drive / width, u8::try_from(drive % width).unwrap_or(0))
-    }
-
-    /// Reverses [`Self::address_of`].
-    pub fn number_of(&self, set: u16, index: u8) -> u16 {
-        set.saturating_mul(self.width.into())
-            .saturating_add(index.into())
     }
 
     /// Returns the number of positions that each drive holds.
@@ -330,24 +339,82 @@ impl Layout {
         counts
     }
 
+    /// Returns the rows, followed by the previous ones.
+    pub(crate) fn all_rows(&self) -> impl Iterator<Item = &Row> {
+        let previous = self.previous.iter().flat_map(|previous| &previous.rows);
+        self.rows.iter().chain(previous)
+    }
+
+    pub(crate) fn all_rows_mut(&mut self) -> impl Iterator<Item = &mut Row> {
+        let previous = self
+            .previous
+            .iter_mut()
+            .flat_map(|previous| &mut previous.rows);
+        self.rows.iter_mut().chain(previous)
+    }
+
+    /// Returns the drives that hold a position in a row, or in a previous one.
+    pub fn holders(&self) -> BTreeSet<u16> {
+        self.all_rows()
+            .flat_map(|row| &row.drives)
+            .copied()
+            .collect()
+    }
+
+    /// Returns the highest [effective fence](Row::effective_fence) of a drive's rows, including the
+    /// previous ones. A rebuild of the drive is valid only if it ran under this fence.
+    pub fn rebuild_fence(&self, drive: u16, admissions: &[Admission]) -> u64 {
+        let own = self.all_rows().filter(|row| row.drives.contains(&drive));
+        own.map(|row| row.effective_fence(admissions))
+            .max()
+            .unwrap_or(0)
+    }
+
+    /// Returns whether a row, or a previous one, needs the data on a drive.
+    pub fn needs_drive(&self, drive: u16) -> bool {
+        self.all_rows().any(|row| row.depends_on(drive))
+    }
+
     /// Returns whether a drive is draining or removed, and no slot needs it any more.
     pub fn is_drained(&self, drive: u16) -> bool {
         let role = self.drive(drive).map(|entry| entry.role);
-        matches!(role, Some(DriveRole::Draining | DriveRole::Removed))
-            && !self.rows.iter().any(|row| row.depends_on(drive))
+        matches!(role, Some(DriveRole::Draining | DriveRole::Removed)) && !self.needs_drive(drive)
     }
 
-    /// Returns whether every row that needs one of `drives` keeps `needed` voters without them.
-    pub fn survives_removal(&self, drives: &BTreeSet<u16>, needed: usize) -> bool {
-        let mut affected = self
-            .rows
-            .iter()
-            .filter(|row| drives.iter().any(|drive| row.depends_on(*drive)));
-        affected.all(|row| {
-            row.voters(|drive| !drives.contains(&drive) && !self.is_removed(drive))
-                .len()
-                >= needed
-        })
+    /// Returns whether every row that needs one of `drives` keeps enough voters without them.
+    ///
+    /// `needed` returns that number for a width and its default parity. A previous row is never
+    /// repaired, so it also needs a majority, unless it has no keys or is abandoned as a whole.
+    pub fn survives_removal(
+        &self,
+        drives: &BTreeSet<u16>,
+        admissions: &[Admission],
+        needed: impl Fn(u8, u8) -> usize,
+    ) -> bool {
+        let is_gone = |drive: &u16| drives.contains(drive) || self.is_removed(*drive);
+        let votes = |drive: u16| {
+            !is_gone(&drive)
+                && admissions
+                    .get(usize::from(drive))
+                    .is_some_and(|admission| admission.in_quorum)
+        };
+        let survives = |row: &Row, needed: usize| {
+            !drives.iter().any(|drive| row.depends_on(*drive)) || row.voters(votes).len() >= needed
+        };
+        let previous_rows_survive = |previous: &Previous| {
+            let needed =
+                needed(previous.width, previous.parity).max(usize::from(previous.width) / 2 + 1);
+            let mut rows = previous
+                .remaining
+                .iter()
+                .filter_map(|slot| previous.rows.get(usize::from(*slot)));
+            rows.all(|row| {
+                survives(row, needed) || previous.is_started && row.drives.iter().all(is_gone)
+            })
+        };
+        let needed = needed(self.width, self.parity);
+        self.rows.iter().all(|row| survives(row, needed))
+            && self.previous.iter().all(previous_rows_survive)
     }
 
     /// Returns the number of moves that have not finished.
@@ -358,10 +425,12 @@ impl Layout {
             .sum()
     }
 
-    /// Returns whether all moves have finished, and all released data is deleted.
+    /// Returns whether all moves and relocations have finished, and all released data is deleted.
     pub fn is_settled(&self) -> bool {
         self.plan_revision == 0
-            || self.pending_moves() == 0 && self.rows.iter().all(|row| row.released.is_empty())
+            || self.previous.is_none()
+                && self.pending_moves() == 0
+                && self.rows.iter().all(|row| row.released.is_empty())
     }
 
     /// Returns whether a source of an arrival may have shards that the new drive lacks, and may
@@ -400,6 +469,9 @@ impl Layout {
     pub fn awaits_report(&self, node: u64, generation: u16) -> bool {
         if !self.is_confirmed(generation) {
             return self.unreported_nodes(generation).contains(&node);
+        }
+        if self.unprepared_nodes().contains(&node) {
+            return true;
         }
         let reported = self.stored.get(&node).map_or(0, |(_, revision)| *revision);
         let is_local = |drive: u16| self.drive(drive).is_some_and(|entry| entry.node == node);
@@ -441,12 +513,20 @@ impl Layout {
     }
 }
 
+/// Returns the number of partitions for new rows on this many drives.
+pub(crate) fn partition_count(drives: usize, width: u8) -> u16 {
+    let count = drives / usize::from(width.max(1));
+    u16::try_from(count)
+        .unwrap_or(u16::MAX)
+        .clamp(1, Slot::COUNT)
+}
+
 fn is_default<T: Default + PartialEq>(value: &T) -> bool {
     *value == T::default()
 }
 
 /// Serializes the rows as the distinct ones, followed by an index into them for each slot.
-mod distinct_rows {
+pub(crate) mod distinct_rows {
     use std::collections::BTreeMap;
 
     use serde::de::Error;
@@ -455,7 +535,7 @@ mod distinct_rows {
 
     use super::Row;
 
-    pub(super) fn serialize<S: Serializer>(rows: &[Row], serializer: S) -> Result<S::Ok, S::Error> {
+    pub(crate) fn serialize<S: Serializer>(rows: &[Row], serializer: S) -> Result<S::Ok, S::Error> {
         let mut distinct = Vec::new();
         let mut known = BTreeMap::new();
         let indices = Vec::from_iter(rows.iter().map(|row| {
@@ -467,11 +547,11 @@ mod distinct_rows {
         (distinct, indices).serialize(serializer)
     }
 
-    pub(super) fn deserialize<'de, D: Deserializer<'de>>(
+    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(
         deserializer: D,
     ) -> Result<Vec<Row>, D::Error> {
         let (distinct, indices) = <(Vec<Row>, Vec<usize>)>::deserialize(deserializer)?;
-        if indices.len() != usize::from(Slot::COUNT) {
+        if !indices.is_empty() && indices.len() != usize::from(Slot::COUNT) {
             return Err(D::Error::custom("the layout has a wrong number of slots"));
         }
         let rows = indices

@@ -7,8 +7,8 @@ use types::{Epoch, Geometry};
 
 use crate::{
     Admission, Context, DriveEntry, DriveFacts, DriveHealth, DriveRole, Edits, Facts, Labels,
-    Layout, LayoutChange, LayoutError, Move, NodeView, PositionState, PreviewError, RepairBlocker,
-    RepairPolicy, RowRef, Schedule, Step,
+    Layout, LayoutChange, LayoutError, Move, NodeView, PositionState, PreviewError,
+    RelocationStats, RepairBlocker, RepairPolicy, RowRef, Schedule, Step,
 };
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -21,13 +21,15 @@ const ONLINE: DriveFacts = DriveFacts {
     offline_for: None,
     is_node_offline: false,
 };
+/// The epoch of every lease.
+const GRANT: u64 = 7;
 const VOTING: Admission = Admission {
     epoch: 0,
     in_quorum: true,
 };
 
 #[derive(Clone)]
-struct Pool {
+struct Deployment {
     layout: Layout,
     admissions: Vec<Admission>,
     facts: Facts,
@@ -35,12 +37,12 @@ struct Pool {
     index: u64,
 }
 
-impl Pool {
+impl Deployment {
     /// Drive `d` is on node `d % nodes`.
     fn new(nodes: u64, drives: usize, (data, parity): (u8, u8)) -> Self {
         let count = nodes as usize * drives;
         Self {
-            layout: Layout::new(data + parity, (0..nodes).cycle().take(count)),
+            layout: Layout::new(data + parity, parity, (0..nodes).cycle().take(count)),
             admissions: vec![VOTING; count],
             facts: Facts {
                 geometry: Geometry::new(data, parity).unwrap(),
@@ -55,9 +57,9 @@ impl Pool {
 
     /// Five nodes at 2+1, where slot 0 is to move from drive 0 to drive 3.
     fn with_move() -> Self {
-        let mut pool = Self::new(5, 1, (2, 1));
-        pool.plan_move(0, 0, 3);
-        pool
+        let mut deployment = Self::new(5, 1, (2, 1));
+        deployment.plan_move(0, 0, 3);
+        deployment
     }
 
     fn plan_move(&mut self, position: u8, source: u16, target: u16) {
@@ -84,6 +86,7 @@ impl Pool {
         let context = Context {
             epoch: Epoch::new(self.generation, self.index),
             admissions: &self.admissions,
+            grants: &[GRANT; 1024],
         };
         self.layout.apply(&change, &context)
     }
@@ -166,9 +169,32 @@ impl Pool {
         self.layout.plan_repair(&self.facts, POLICY)
     }
 
-    /// Applies a schedule, and takes the steps that the nodes would.
-    fn carry_out(&mut self, schedule: Schedule) {
-        self.apply(LayoutChange::Schedule(schedule)).unwrap();
+    fn carry_out_repair(&mut self) {
+        self.carry_out(LayoutChange::Schedule(self.repair().unwrap().unwrap()));
+    }
+
+    /// Plans and applies a change to 2+2.
+    fn widen(&mut self) -> Result<(), PreviewError> {
+        let edits = Edits {
+            geometry: Geometry::new(2, 2).ok(),
+            ..Edits::default()
+        };
+        let preview = self.layout.preview(&edits, &self.facts)?;
+        Ok(self.apply(preview.change)?)
+    }
+
+    /// Reports that the first slots have no keys left under a lease.
+    fn relocate(&mut self, slots: u16, grant: u64) -> Result<(), LayoutError> {
+        let finished = (0..slots).map(|slot| (slot, grant)).collect();
+        self.apply(LayoutChange::Relocated {
+            finished,
+            moved: RelocationStats::default(),
+        })
+    }
+
+    /// Applies a plan, and takes the steps that the nodes would.
+    fn carry_out(&mut self, change: LayoutChange) {
+        self.apply(change).unwrap();
         while self.layout.pending_moves() > 0 {
             let before = self.layout.revision;
             for (drive, entry) in (0..).zip(self.layout.drives.clone()) {
@@ -211,118 +237,130 @@ impl Pool {
 
 #[test]
 fn source_is_released_only_after_the_target_has_stored_the_layout() {
-    let mut pool = Pool::with_move();
-    assert!(!pool.steps(&[Step::Vacate]) && !pool.steps(&[Step::Copy, Step::FinishCopy]));
-    assert!(pool.steps(&[Step::Vacate]));
-    assert_eq!(pool.position(), (0, PositionState::Switching, vec![]));
-    pool.report(3);
-    assert!(pool.steps(&[Step::FinishCopy]));
-    pool.report(0);
-    assert_eq!(pool.position(), (3, PositionState::Switching, vec![]));
-    let stored = serde_json::to_string(&pool.layout).unwrap();
-    assert!(stored.len() < 4096 && serde_json::from_str::<Layout>(&stored).unwrap() == pool.layout);
-    pool.report(3);
-    assert_eq!(pool.position(), (3, PositionState::Serving, vec![0]));
+    let mut deployment = Deployment::with_move();
+    assert!(
+        !deployment.steps(&[Step::Vacate]) && !deployment.steps(&[Step::Copy, Step::FinishCopy])
+    );
+    assert!(deployment.steps(&[Step::Vacate]));
+    assert_eq!(deployment.position(), (0, PositionState::Switching, vec![]));
+    deployment.report(3);
+    assert!(deployment.steps(&[Step::FinishCopy]));
+    deployment.report(0);
+    assert_eq!(deployment.position(), (3, PositionState::Switching, vec![]));
+    let stored = serde_json::to_string(&deployment.layout).unwrap();
+    assert!(
+        stored.len() < 4096
+            && serde_json::from_str::<Layout>(&stored).unwrap() == deployment.layout
+    );
+    deployment.report(3);
+    assert_eq!(deployment.position(), (3, PositionState::Serving, vec![0]));
 }
 
 #[test]
 fn delayed_step_of_an_earlier_attempt_is_skipped() {
-    let mut pool = Pool::with_move();
-    assert!(pool.steps(&[Step::Copy, Step::Vacate]));
-    let delayed = LayoutChange::Step(Step::FinishCopy, vec![pool.at()]);
-    assert!(pool.steps(&[Step::Resume, Step::Vacate]));
-    assert_eq!(pool.apply(delayed), Err(LayoutError::Conflict));
+    let mut deployment = Deployment::with_move();
+    assert!(deployment.steps(&[Step::Copy, Step::Vacate]));
+    let delayed = LayoutChange::Step(Step::FinishCopy, vec![deployment.at()]);
+    assert!(deployment.steps(&[Step::Resume, Step::Vacate]));
+    assert_eq!(deployment.apply(delayed), Err(LayoutError::Conflict));
 }
 
 #[test]
 fn copy_does_not_count_after_its_source_or_target_was_readmitted() {
     for drive in [0, 3] {
-        let mut pool = Pool::with_move();
-        assert!(pool.steps(&[Step::Copy, Step::Vacate]));
-        pool.readmit(drive);
-        assert!(!pool.steps(&[Step::FinishCopy]) && pool.steps(&[Step::Copy]));
-        assert_eq!(pool.position(), (0, PositionState::Serving, vec![3]));
+        let mut deployment = Deployment::with_move();
+        assert!(deployment.steps(&[Step::Copy, Step::Vacate]));
+        deployment.readmit(drive);
+        assert!(!deployment.steps(&[Step::FinishCopy]) && deployment.steps(&[Step::Copy]));
+        assert_eq!(deployment.position(), (0, PositionState::Serving, vec![3]));
     }
-    let mut pool = Pool::with_move();
-    assert!(pool.steps(&[Step::Copy, Step::Vacate, Step::FinishCopy]));
-    pool.readmit(3);
-    pool.report(3);
-    assert_eq!(pool.position(), (0, PositionState::Serving, vec![3]));
+    let mut deployment = Deployment::with_move();
+    assert!(deployment.steps(&[Step::Copy, Step::Vacate, Step::FinishCopy]));
+    deployment.readmit(3);
+    deployment.report(3);
+    assert_eq!(deployment.position(), (0, PositionState::Serving, vec![3]));
 }
 
 #[test]
 fn position_is_not_vacated_while_another_is_out_of_the_quorum() {
-    let mut pool = Pool::with_move();
-    assert_eq!(pool.view(0).copies(0).count(), 1);
-    pool.fail(1, 0);
-    assert_eq!(pool.view(0).copies(0).count(), 0);
-    pool.admissions[1].in_quorum = false;
-    assert!(pool.steps(&[Step::Copy]) && !pool.steps(&[Step::Vacate]));
+    let mut deployment = Deployment::with_move();
+    assert_eq!(deployment.view(0).copies(0).count(), 1);
+    deployment.fail(1, 0);
+    assert_eq!(deployment.view(0).copies(0).count(), 0);
+    deployment.admissions[1].in_quorum = false;
+    assert!(deployment.steps(&[Step::Copy]) && !deployment.steps(&[Step::Vacate]));
 }
 
 #[test]
 fn cancelled_target_must_delete_its_copy_before_it_receives_another() {
-    let mut pool = Pool::with_move();
-    assert!(pool.steps(&[Step::Copy, Step::Vacate]));
-    pool.apply(LayoutChange::Cancel).unwrap();
-    let released = pool.index;
-    assert_eq!(pool.position(), (0, PositionState::Serving, vec![3]));
-    pool.plan_move(0, 0, 3);
+    let mut deployment = Deployment::with_move();
+    assert!(deployment.steps(&[Step::Copy, Step::Vacate]));
+    deployment.apply(LayoutChange::Cancel).unwrap();
+    let released = deployment.index;
+    assert_eq!(deployment.position(), (0, PositionState::Serving, vec![3]));
+    deployment.plan_move(0, 0, 3);
     for since in [released - 1, released] {
-        assert!(!pool.steps(&[Step::Copy]));
-        pool.apply(LayoutChange::Cleaned {
-            drive: 3,
-            slots: vec![(0, since)],
-        })
-        .unwrap();
+        assert!(!deployment.steps(&[Step::Copy]));
+        deployment
+            .apply(LayoutChange::Cleaned {
+                drive: 3,
+                slots: vec![(0, since)],
+            })
+            .unwrap();
     }
-    assert!(pool.steps(&[Step::Copy]));
+    assert!(deployment.steps(&[Step::Copy]));
 }
 
 #[test]
 fn move_to_a_drive_of_the_same_row_is_dropped() {
-    let mut pool = Pool::with_move();
-    pool.plan_move(0, 0, 1);
-    assert_eq!(pool.layout.pending_moves(), 0);
+    let mut deployment = Deployment::with_move();
+    deployment.plan_move(0, 0, 1);
+    assert_eq!(deployment.layout.pending_moves(), 0);
 }
 
 #[test]
 fn successor_of_a_lost_drive_waits_for_the_source_or_a_majority_to_be_sealed() {
     for reports in [[3, 1, 2], [3, 4, 0], [1, 2, 3]] {
-        let mut pool = Pool::with_move();
-        assert!(!pool.steps(&[Step::Replace]));
-        pool.layout.drives[0].is_lost = true;
-        assert!(pool.steps(&[Step::Replace]));
+        let mut deployment = Deployment::with_move();
+        assert!(!deployment.steps(&[Step::Replace]));
+        deployment.layout.drives[0].is_lost = true;
+        assert!(deployment.steps(&[Step::Replace]));
         for node in reports {
-            assert_eq!(pool.position(), (3, PositionState::Vacant, vec![]));
-            pool.report(node);
+            assert_eq!(deployment.position(), (3, PositionState::Vacant, vec![]));
+            deployment.report(node);
         }
-        assert_eq!(pool.position(), (3, PositionState::Rebuilding, vec![]));
+        assert_eq!(
+            deployment.position(),
+            (3, PositionState::Rebuilding, vec![])
+        );
     }
 }
 
 #[test]
 fn lost_drive_keeps_its_shards_while_a_version_is_unreadable() {
-    let mut pool = Pool::with_move();
-    pool.layout.drives[0].is_lost = true;
-    assert!(pool.steps(&[Step::Replace]));
-    (1..4).for_each(|node| pool.report(node));
-    let activates = |pool: &Pool, has_unreadable| {
-        pool.view(3)
-            .control_steps(2, &[(pool.at(), has_unreadable)], 0)
-            .contains(&(Step::Activate, vec![pool.at()]))
+    let mut deployment = Deployment::with_move();
+    deployment.layout.drives[0].is_lost = true;
+    assert!(deployment.steps(&[Step::Replace]));
+    (1..4).for_each(|node| deployment.report(node));
+    let activates = |deployment: &Deployment, has_unreadable| {
+        deployment
+            .view(3)
+            .control_steps(2, &[(deployment.at(), has_unreadable)], 0)
+            .contains(&(Step::Activate, vec![deployment.at()]))
     };
-    assert!(activates(&pool, false) && !activates(&pool, true));
-    assert!(pool.steps(&[Step::StartMerge(0)]) && !pool.steps(&[Step::Activate]));
-    assert!(pool.steps(&[Step::AbortMerge]) && !activates(&pool, true));
-    assert!(pool.steps(&[Step::StartMerge(0), Step::FinishMerge]) && activates(&pool, true));
+    assert!(activates(&deployment, false) && !activates(&deployment, true));
+    assert!(deployment.steps(&[Step::StartMerge(0)]) && !deployment.steps(&[Step::Activate]));
+    assert!(deployment.steps(&[Step::AbortMerge]) && !activates(&deployment, true));
+    assert!(
+        deployment.steps(&[Step::StartMerge(0), Step::FinishMerge]) && activates(&deployment, true)
+    );
 }
 
 #[test]
 fn drive_in_use_is_removed_only_by_force_and_with_a_remaining_quorum() {
-    let mut pool = Pool::with_move();
+    let mut deployment = Deployment::with_move();
     let mut remove = |drive, are_destroyed| {
-        pool.apply(LayoutChange::Remove {
+        deployment.apply(LayoutChange::Remove {
             drives: [drive].into(),
             are_destroyed,
         })
@@ -330,26 +368,37 @@ fn drive_in_use_is_removed_only_by_force_and_with_a_remaining_quorum() {
     assert_eq!(remove(0, false), Err(LayoutError::InUse));
     assert_eq!(remove(0, true), Ok(()));
     assert_eq!(remove(1, true), Err(LayoutError::NoQuorum));
-    pool.carry_out(pool.repair().unwrap().unwrap());
-    assert!(pool.layout.is_drained(0));
+    deployment.carry_out_repair();
+    assert!(deployment.layout.is_drained(0));
 }
 
 #[test]
 fn removal_beyond_the_parity_leaves_too_few_shards() {
-    let layout = Pool::new(4, 4, (12, 4)).layout;
-    assert!(layout.survives_removal(&(0..4).collect(), 12));
-    assert!(!layout.survives_removal(&(0..5).collect(), 12));
+    let Deployment {
+        layout,
+        mut admissions,
+        ..
+    } = Deployment::new(4, 4, (12, 4));
+    let survives = |count, admissions: &[Admission]| {
+        layout.survives_removal(&(0..count).collect(), admissions, |_, _| 12)
+    };
+    assert!(survives(4, &admissions) && !survives(5, &admissions));
+    admissions[9].in_quorum = false;
+    assert!(
+        !survives(4, &admissions),
+        "a rebuilding drive has no shards"
+    );
 }
 
 #[test]
 fn restored_layout_is_frozen_until_all_nodes_agree_on_the_newest() {
-    let mut pool = Pool::with_move();
-    let mut restored = Pool {
+    let mut deployment = Deployment::with_move();
+    let mut restored = Deployment {
         generation: 1,
-        ..pool.clone()
+        ..deployment.clone()
     };
-    let older = LayoutChange::Adopt(Box::new(pool.layout.clone()));
-    assert!(pool.steps(&[Step::Copy, Step::Vacate, Step::FinishCopy]));
+    let older = LayoutChange::Adopt(Box::new(deployment.layout.clone()));
+    assert!(deployment.steps(&[Step::Copy, Step::Vacate, Step::FinishCopy]));
     (0..3).for_each(|node| restored.report(node));
     let removal = LayoutChange::Remove {
         drives: [4].into(),
@@ -357,7 +406,7 @@ fn restored_layout_is_frozen_until_all_nodes_agree_on_the_newest() {
     };
     restored.apply(removal).unwrap();
     restored
-        .apply(LayoutChange::Adopt(Box::new(pool.layout)))
+        .apply(LayoutChange::Adopt(Box::new(deployment.layout)))
         .unwrap();
     assert_eq!(restored.apply(older), Err(LayoutError::Conflict));
     assert_eq!(Epoch::from_u64(restored.at().fence).generation(), 1);
@@ -373,60 +422,67 @@ fn restored_layout_is_frozen_until_all_nodes_agree_on_the_newest() {
 
 #[test]
 fn fifth_node_takes_a_fifth_of_the_data_and_can_be_drained_again() {
-    let mut pool = Pool::new(4, 4, (12, 4));
-    pool.add(4, 4);
+    let mut deployment = Deployment::new(4, 4, (12, 4));
+    deployment.add(4, 4);
     for drain in [[].into(), [16, 17, 18, 19].into()] {
-        let preview = pool
+        let preview = deployment
             .layout
             .preview(
                 &Edits {
                     drain,
                     ..Edits::default()
                 },
-                &pool.facts,
+                &deployment.facts,
             )
             .unwrap();
-        assert!((19..=21).contains(&(preview.schedule.progress.moves * 100 / (16 * 1024))));
+        assert!((19..=21).contains(&(preview.progress.moves * 100 / (16 * 1024))));
         assert!(!preview.lowers_tolerance());
-        pool.carry_out(preview.schedule);
-        assert_eq!(pool.layout.summarize(&pool.facts), preview.after);
+        deployment.carry_out(preview.change);
+        assert_eq!(
+            deployment.layout.summarize(&deployment.facts),
+            preview.after
+        );
     }
-    assert!((16..20).all(|drive| pool.layout.is_drained(drive)));
+    assert!((16..20).all(|drive| deployment.layout.is_drained(drive)));
 }
 
 #[test]
 fn preview_reports_lower_tolerance_and_refuses_what_does_not_fit() {
-    let mut pool = Pool::new(3, 2, (2, 1));
-    let drain = |pool: &Pool, drives: &[u16]| {
-        pool.layout
+    let mut deployment = Deployment::new(3, 2, (2, 1));
+    let drain = |deployment: &Deployment, drives: &[u16]| {
+        deployment
+            .layout
             .preview(
                 &Edits {
                     drain: drives.iter().copied().collect(),
                     ..Edits::default()
                 },
-                &pool.facts,
+                &deployment.facts,
             )
             .map(|preview| preview.lowers_tolerance())
     };
     assert_eq!(
-        (drain(&pool, &[0]), drain(&pool, &[0, 3])),
+        (drain(&deployment, &[0]), drain(&deployment, &[0, 3])),
         (Ok(false), Ok(true))
     );
     assert_eq!(
-        drain(&pool, &[0, 1, 2, 3]),
+        drain(&deployment, &[0, 1, 2, 3]),
         Err(PlanError::TooFewDrives.into())
     );
-    pool.facts.shard_bytes.fill(3 << 29);
-    assert_eq!(drain(&pool, &[0]), Err(PlanError::NoSpace(3).into()));
-    pool.fail(0, 0);
-    pool.fail(1, 0);
-    assert_eq!(drain(&pool, &[0]), Err(PreviewError::Offline(1)));
-    assert_eq!(drain(&pool, &[0, 1]), Err(PreviewError::Unrecoverable));
+    deployment.facts.shard_bytes.fill(3 << 29);
+    assert_eq!(drain(&deployment, &[0]), Err(PlanError::NoSpace(3).into()));
+    deployment.fail(0, 0);
+    deployment.fail(1, 0);
+    assert_eq!(drain(&deployment, &[0]), Err(PreviewError::Offline(1)));
+    assert_eq!(
+        drain(&deployment, &[0, 1]),
+        Err(PreviewError::Unrecoverable)
+    );
 }
 
 #[test]
 fn labels_spread_rows_over_racks_and_a_rack_outage_is_not_repaired() {
-    let mut pool = Pool::new(6, 1, (2, 1));
+    let mut deployment = Deployment::new(6, 1, (2, 1));
     let label = |node| {
         (
             node,
@@ -437,21 +493,24 @@ fn labels_spread_rows_over_racks_and_a_rack_outage_is_not_repaired() {
         )
     };
     let preview = |nodes| {
-        pool.layout.preview(
+        deployment.layout.preview(
             &Edits {
                 labels: (0..nodes).map(label).collect(),
                 ..Edits::default()
             },
-            &pool.facts,
+            &deployment.facts,
         )
     };
     assert_eq!(preview(5), Err(PreviewError::Unlabeled(5)));
-    pool.carry_out(preview(6).unwrap().schedule);
-    assert_eq!(pool.layout.summarize(&pool.facts).tolerance[1].writes, 1);
+    deployment.carry_out(preview(6).unwrap().change);
+    assert_eq!(
+        deployment.layout.summarize(&deployment.facts).tolerance[1].writes,
+        1
+    );
     let mut fail_node = |node, hours| {
-        pool.fail(node, hours);
-        pool.facts.drives[node].is_node_offline = true;
-        pool.repair()
+        deployment.fail(node, hours);
+        deployment.facts.drives[node].is_node_offline = true;
+        deployment.repair()
     };
     assert_eq!(fail_node(0, 5), Ok(None));
     let moves = fail_node(0, 6).unwrap().unwrap().moves;
@@ -466,39 +525,198 @@ fn labels_spread_rows_over_racks_and_a_rack_outage_is_not_repaired() {
 
 #[test]
 fn lost_drive_is_repaired_onto_a_spare_and_refilled_when_it_returns() {
-    let mut pool = Pool::new(3, 1, (2, 1));
-    pool.fail(0, 0);
-    assert_eq!(pool.repair(), Ok(None));
-    pool.fail(0, 1);
-    pool.add(1, 1);
+    let mut deployment = Deployment::new(3, 1, (2, 1));
+    deployment.fail(0, 0);
+    assert_eq!(deployment.repair(), Ok(None));
+    deployment.fail(0, 1);
+    deployment.add(1, 1);
     assert_eq!(
-        pool.repair(),
+        deployment.repair(),
         Err(RepairBlocker::NoTarget),
         "node 1 would hold two shards"
     );
-    pool.add(0, 1);
-    pool.facts.drives[4].capacity = 1 << 30;
-    assert_eq!(pool.repair(), Err(RepairBlocker::NoSpace));
-    pool.facts.drives[4] = ONLINE;
-    pool.carry_out(pool.repair().unwrap().unwrap());
-    assert_eq!(pool.layout.position_counts(), [0, 1024, 1024, 0, 1024]);
-    assert_eq!(pool.repair(), Ok(None));
-    pool.facts.drives[0] = ONLINE;
-    pool.carry_out(pool.repair().unwrap().unwrap());
-    assert!(pool.layout.position_counts()[0] > 500);
+    deployment.add(0, 1);
+    deployment.facts.drives[4].capacity = 1 << 30;
+    assert_eq!(deployment.repair(), Err(RepairBlocker::NoSpace));
+    deployment.facts.drives[4] = ONLINE;
+    deployment.carry_out_repair();
+    assert_eq!(
+        deployment.layout.position_counts(),
+        [0, 1024, 1024, 0, 1024]
+    );
+    assert_eq!(deployment.repair(), Ok(None));
+    deployment.facts.drives[0] = ONLINE;
+    deployment.carry_out_repair();
+    assert!(deployment.layout.position_counts()[0] > 500);
 }
 
 #[test]
 fn return_of_a_drive_keeps_the_plan_while_another_loss_cannot_be_repaired() {
-    let mut pool = Pool::with_move();
-    pool.layout.drives[4].is_lost = true;
-    pool.fail(1, 1);
-    pool.fail(2, 1);
-    pool.apply(LayoutChange::Schedule(pool.repair().unwrap().unwrap()))
+    let mut deployment = Deployment::with_move();
+    deployment.layout.drives[4].is_lost = true;
+    deployment.fail(1, 1);
+    deployment.fail(2, 1);
+    deployment
+        .apply(LayoutChange::Schedule(
+            deployment.repair().unwrap().unwrap(),
+        ))
         .unwrap();
     assert_eq!(
-        (pool.layout.drives[4].is_lost, pool.layout.pending_moves()),
+        (
+            deployment.layout.drives[4].is_lost,
+            deployment.layout.pending_moves()
+        ),
         (false, 1)
     );
-    assert_eq!(pool.repair(), Err(RepairBlocker::Unrecoverable));
+    assert_eq!(deployment.repair(), Err(RepairBlocker::Unrecoverable));
+}
+
+#[test]
+fn keys_relocate_only_after_every_node_has_stored_the_new_rows() {
+    let mut deployment = Deployment::new(4, 1, (2, 1));
+    deployment.widen().unwrap();
+
+    for node in 0..4 {
+        assert_eq!(deployment.layout.owning_namespace(), 0);
+        assert_eq!(deployment.relocate(1024, GRANT), Err(LayoutError::Conflict));
+        deployment.report(node);
+    }
+    assert_eq!(deployment.layout.owning_namespace(), 1);
+}
+
+#[test]
+fn previous_rows_retire_only_after_every_slot_is_empty_under_its_current_lease() {
+    let mut deployment = Deployment::new(4, 1, (2, 1));
+    deployment.widen().unwrap();
+    (0..4).for_each(|node| deployment.report(node));
+    for (slots, grant) in [(1024, GRANT - 1), (1023, GRANT)] {
+        deployment.relocate(slots, grant).unwrap();
+        assert_eq!(
+            deployment.apply(LayoutChange::Retire(0)),
+            Err(LayoutError::Conflict)
+        );
+        assert_eq!(deployment.layout.retired_namespaces().count(), 0);
+    }
+    deployment.relocate(1024, GRANT).unwrap();
+    assert_eq!(
+        deployment.apply(LayoutChange::Retire(1)),
+        Err(LayoutError::Conflict)
+    );
+    deployment.apply(LayoutChange::Retire(0)).unwrap();
+    assert!(deployment.layout.retired_namespaces().eq([0]) && deployment.layout.is_settled());
+}
+
+#[test]
+fn cancelled_change_of_width_returns_all_slots_and_never_reuses_its_namespace() {
+    let mut deployment = Deployment::new(4, 1, (2, 1));
+    deployment.widen().unwrap();
+    (0..4).for_each(|node| deployment.report(node));
+    deployment.relocate(1024, GRANT).unwrap();
+    for _ in 0..2 {
+        deployment.apply(LayoutChange::Cancel).unwrap();
+        let layout = &deployment.layout;
+        assert_eq!(
+            (
+                layout.width,
+                layout.owning_namespace(),
+                layout.slots_in(1).len()
+            ),
+            (3, 0, 1024)
+        );
+    }
+    assert_eq!(
+        deployment.apply(LayoutChange::Retire(0)),
+        Err(LayoutError::Conflict)
+    );
+    assert_eq!(deployment.widen(), Err(LayoutError::WidthChanging.into()));
+    deployment.relocate(1024, GRANT).unwrap();
+    for node in 0..4 {
+        // After a restore, that node would otherwise let keys relocate to the retired rows.
+        assert_eq!(
+            deployment.apply(LayoutChange::Retire(1)),
+            Err(LayoutError::Conflict)
+        );
+        deployment.report(node);
+    }
+    deployment.apply(LayoutChange::Retire(1)).unwrap();
+    deployment.widen().unwrap();
+    assert_eq!(deployment.layout.namespace, 2);
+}
+
+#[test]
+fn change_of_width_that_gave_up_a_drive_cannot_be_cancelled() {
+    let mut deployment = Deployment::new(5, 1, (2, 1));
+    deployment.fail(0, 1);
+    deployment.layout.drives[0].is_lost = true;
+    deployment.widen().unwrap();
+    (1..5).for_each(|node| deployment.report(node));
+    assert_eq!(deployment.layout.owning_namespace(), 1);
+    assert_eq!(
+        deployment.apply(LayoutChange::Cancel),
+        Err(LayoutError::Irreversible)
+    );
+}
+
+#[test]
+fn restored_change_of_width_searches_both_namespaces_for_every_slot() {
+    let mut deployment = Deployment::new(4, 1, (2, 1));
+    let mut restored = Deployment {
+        generation: 1,
+        ..deployment.clone()
+    };
+    deployment.widen().unwrap();
+    (0..4).for_each(|node| deployment.report(node));
+    deployment.relocate(1000, GRANT).unwrap();
+    restored
+        .apply(LayoutChange::Adopt(Box::new(deployment.layout)))
+        .unwrap();
+    assert_eq!(
+        [0, 1].map(|namespace| restored.layout.slots_in(namespace).len()),
+        [1024; 2]
+    );
+}
+
+#[test]
+fn removing_a_destroyed_single_drive_keeps_the_relocated_keys_available() {
+    let mut deployment = Deployment::new(1, 1, (1, 0));
+    deployment.add(0, 3);
+    deployment.widen().unwrap();
+    let removal = LayoutChange::Remove {
+        drives: [0].into(),
+        are_destroyed: true,
+    };
+    assert_eq!(
+        deployment.apply(removal.clone()),
+        Err(LayoutError::NoQuorum)
+    );
+    deployment.report(0);
+    deployment.apply(removal).unwrap();
+    assert_eq!(deployment.layout.retirable_namespace(), Some(0));
+    assert_eq!(
+        deployment.apply(LayoutChange::Cancel),
+        Err(LayoutError::Irreversible)
+    );
+}
+
+#[test]
+fn width_does_not_change_onto_drives_that_do_not_vote_yet() {
+    let mut deployment = Deployment::new(1, 1, (1, 0));
+    deployment.add(0, 3);
+    deployment.admissions[3].in_quorum = false;
+    assert_eq!(deployment.widen(), Err(LayoutError::Arriving.into()));
+}
+
+#[test]
+fn unequal_drives_are_filled_without_lowering_a_tolerance_of_two_nodes() {
+    let mut deployment = Deployment::new(6, 4, (8, 4));
+    for (number, drive) in deployment.facts.drives.iter_mut().enumerate() {
+        drive.capacity = [4, 8, 12, 20][number / 6] << 40;
+    }
+    let preview = deployment
+        .layout
+        .preview(&Edits::default(), &deployment.facts)
+        .unwrap();
+    assert_eq!(preview.after.tolerance[0].reads, 2);
+    let positions = &preview.after.positions;
+    assert!(positions[0] < 200 && positions[23] > 900, "{positions:?}");
 }

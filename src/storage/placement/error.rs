@@ -36,7 +36,7 @@ pub enum Error {
     /// A plain path follows a pattern.
     #[error(
         "a plain drive path follows a {{1...n}} pattern: put plain paths first, and write each \
-         added pool as a pattern such as /data{{1...4}}"
+         further group as a pattern such as /data{{1...4}}"
     )]
     MixedArguments,
     /// A drive appears more than once.

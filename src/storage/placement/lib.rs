@@ -1,5 +1,5 @@
-//! Data placement: groups drives into pools and erasure sets, chooses parity, hashes keys to slots
-//! and sets, and distributes slots over pools and leaseholders.
+//! Data placement: expands drive arguments, chooses parity, hashes keys to slots, and distributes
+//! slots over drives and leaseholders.
 //!
 //! # Invariants
 //!
@@ -9,10 +9,10 @@
 //! # Examples
 //!
 //! ```
-//! use placement::{StorageClasses, parse_pools};
+//! use placement::{StorageClasses, parse_groups};
 //!
-//! let pools = parse_pools(&["/data{1...32}".to_owned()], None)?;
-//! assert_eq!((pools[0].sets.len(), pools[0].set_drives()), (2, 16));
+//! let groups = parse_groups(&["/data{1...32}".to_owned()], None)?;
+//! assert_eq!((groups[0].drives.len(), groups[0].width), (32, 16));
 //!
 //! let classes = StorageClasses::new(16, None, None)?;
 //! assert_eq!(classes.standard.parity(), 4);
@@ -21,22 +21,18 @@
 
 mod ellipses;
 mod error;
+mod groups;
 mod leases;
 mod locate;
 mod parity;
 mod planner;
-mod pools;
 mod rows;
-mod slot_pools;
-mod strength;
 
 pub use ellipses::expand;
 pub use error::Error;
+pub use groups::{DriveGroup, expand_drives, parse_groups};
 pub use leases::{LeaseholderId, balance_leases};
 pub use locate::{Location, drive_of, locate, shard_on};
-pub use parity::{Parity, StorageClasses};
+pub use parity::{ConfiguredParity, Parity, StorageClasses};
 pub use planner::{Capacity, Move, Plan, PlanError, PlanRequest, plan_layout};
-pub use pools::{Pool, expand_drives, parse_pools};
-pub use rows::{DomainLevel, DomainLimits, DriveSpec, Row, Tolerance};
-pub use slot_pools::{PoolCapacity, assign_pools, plan_slot_moves, pool_weights};
-pub use strength::{PoolStrength, drives_per_node};
+pub use rows::{DomainLevel, DomainLimits, DriveSpec, Row, Tolerance, drives_per_node};

@@ -1,7 +1,6 @@
 //! Hashes an object key to its slot and shard rotation.
 //!
-//! Slots are deployment-wide. The cluster state maps each slot to a pool, and to a row of that
-//! pool's drives.
+//! The layout maps each slot to a row of drives.
 
 use types::{BucketId, DeploymentId, ObjectKey, Slot};
 

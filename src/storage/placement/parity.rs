@@ -25,6 +25,37 @@ impl FromStr for Parity {
     }
 }
 
+impl From<u8> for Parity {
+    fn from(shards: u8) -> Self {
+        Self(shards)
+    }
+}
+
+/// The parity settings of the storage classes. `None` selects the default.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct ConfiguredParity {
+    /// `STANDARD`.
+    pub standard: Option<Parity>,
+    /// `REDUCED_REDUNDANCY`.
+    pub reduced: Option<Parity>,
+}
+
+impl ConfiguredParity {
+    /// Returns the geometries for rows of `width` drives, whose standard parity is `default` unless
+    /// configured. A setting that is too high for the width is lowered to half of it.
+    pub fn classes(self, width: u8, default: u8) -> StorageClasses {
+        let width = width.clamp(1, 16);
+        let standard = self
+            .standard
+            .map_or(default.min(width - 1), |parity| parity.0.min(width / 2));
+        let reduced = self.reduced.map_or(1, |parity| parity.0).min(standard);
+        StorageClasses {
+            standard: valid_geometry(width, standard),
+            reduced: valid_geometry(width, reduced),
+        }
+    }
+}
+
 /// The erasure geometries of the two supported storage classes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct StorageClasses {
@@ -100,7 +131,11 @@ fn geometry(drives: u8, parity: u8) -> Result<Geometry, Error> {
             max,
         });
     }
-    Ok(Geometry::new(drives - parity, parity).expect("1 to 16 drives, parity at most half"))
+    Ok(valid_geometry(drives, parity))
+}
+
+fn valid_geometry(drives: u8, parity: u8) -> Geometry {
+    Geometry::new(drives - parity, parity).expect("1 to 16 drives, at least one for data")
 }
 
 #[cfg(test)]

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use types::Geometry;
+use types::{Geometry, NodeId};
 
 /// A kind of failure domain. Each domain lies within one domain of every later level.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -186,4 +186,15 @@ impl Tolerance {
             writes: weakest(tolerated_for_writes(geometry)).unwrap_or(0),
         }
     }
+}
+
+/// Counts the drives that each node has, in descending order.
+pub fn drives_per_node(nodes: impl Iterator<Item = NodeId>) -> Vec<usize> {
+    let mut counts: BTreeMap<NodeId, usize> = BTreeMap::new();
+    for node in nodes {
+        *counts.entry(node).or_default() += 1;
+    }
+    let mut counts: Vec<usize> = counts.into_values().collect();
+    counts.sort_unstable_by(|one, other| other.cmp(one));
+    counts
 }

@@ -17,9 +17,6 @@ use types::{
 
 use crate::{self as proto, Convert};
 
-/// A drive's pool, erasure set and index within the set.
-type DrivePosition = (u16, u16, u8);
-
 const ID_LEN: usize = 16;
 
 impl From<[u8; ID_LEN]> for proto::Id {
@@ -65,32 +62,14 @@ impl From<proto::SequenceNumber> for SequenceNumber {
     }
 }
 
-impl From<DrivePosition> for proto::DrivePosition {
-    fn from(value: DrivePosition) -> Self {
-        let (pool, set, drive_index) = value;
-        Self {
-            pool: pool.into(),
-            set: set.into(),
-            index: drive_index.into(),
-        }
-    }
-}
-
-/// Decodes a drive's pool, erasure set and index.
-pub fn decode_position(pos: proto::DrivePosition) -> Option<DrivePosition> {
-    let pool = u16::try_from(pos.pool).ok()?;
-    let set = u16::try_from(pos.set).ok()?;
-    Some((pool, set, u8::try_from(pos.index).ok()?))
-}
-
-pub(crate) fn decode_slot(number: u32) -> Option<Slot> {
-    let number = u16::try_from(number).ok();
-    number.filter(|number| *number < Slot::COUNT).map(Slot::new)
+/// Decodes a slot of a drive request, which includes its namespace.
+pub fn decode_slot(stored: u32) -> Option<Slot> {
+    u16::try_from(stored).ok().map(Slot::from_stored)
 }
 
 impl From<&drive::HealWatermarks> for proto::HealWatermarks {
     fn from(marks: &drive::HealWatermarks) -> Self {
-        let encode = |(slot, mark): (Slot, SequenceNumber)| (slot.number().into(), mark.into());
+        let encode = |(slot, mark): (Slot, SequenceNumber)| (slot.to_stored().into(), mark.into());
         Self {
             by_slot: marks.iter().map(encode).collect(),
         }
@@ -108,7 +87,7 @@ pub fn decode_heal_watermarks(marks: proto::HealWatermarks) -> Option<drive::Hea
 impl From<Fence> for proto::Fence {
     fn from(fence: Fence) -> Self {
         Self {
-            slot: fence.slot.number().into(),
+            slot: fence.slot.to_stored().into(),
             epoch: fence.epoch.as_u64(),
         }
     }
@@ -374,7 +353,7 @@ pub fn decode_peers(peers: &[proto::PeerLogPosition]) -> Vec<(u16, u64)> {
 impl From<&WatermarkUpdate> for proto::Watermarks {
     fn from(watermarks: &WatermarkUpdate) -> Self {
         let mark = |mark: &CommitWatermark| proto::CommitWatermark {
-            slot: mark.slot.number().into(),
+            slot: mark.slot.to_stored().into(),
             epoch: mark.epoch.as_u64(),
             committed: mark.committed,
             complete: mark.complete,

@@ -230,7 +230,7 @@ convert! {
     })
 }
 convert_enum!(ForeignOrigin => proto::ForeignOrigin { Replica, Import });
-convert! { Slot, u32, |slot| slot.number().into(), |number| codec::decode_slot(number) }
+convert! { Slot, u32, |slot| slot.to_stored().into(), |stored| codec::decode_slot(stored) }
 convert! { Fence, proto::Fence, |fence| (*fence).into(), |fence| codec::decode_fence(fence) }
 convert! {
     QueueEntryId, Bytes,

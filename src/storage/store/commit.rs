@@ -34,7 +34,7 @@ use crate::record::version_mac::attach_mac;
 use crate::set::ErasureSet;
 use crate::set::key_locks::KeyGuard;
 use crate::set::leaseholder::Lease;
-use crate::set::pool::Pool;
+use crate::set::namespace::Namespace;
 use crate::set::position::Position;
 use crate::set::write_set::STALL_TIMEOUT;
 use crate::shards::inline::KeyRef;
@@ -735,22 +735,24 @@ impl Future for BackgroundCommitter {
     }
 }
 
-/// Sends commit watermarks and samples drive status periodically, until the pool is dropped.
-pub(crate) async fn run_watermark_loop(pool: std::sync::Weak<Pool>) {
+/// Sends commit watermarks and samples drive status periodically, until the namespace is dropped.
+pub(crate) async fn run_watermark_loop(namespace: std::sync::Weak<Namespace>) {
     let mut ticks = tokio::time::interval(WATERMARK_INTERVAL);
     ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        let Some(pool) = pool.upgrade() else { return };
-        send_watermarks(&pool);
-        pool.observe_majorities();
+        let Some(namespace) = namespace.upgrade() else {
+            return;
+        };
+        send_watermarks(&namespace);
+        namespace.observe_majorities();
     }
 }
 
 /// Sends the commit watermarks that have advanced since the last call to all drives.
-pub(crate) fn send_watermarks(pool: &Pool) {
-    let watermarks = pool.leaseholder.take_watermarks();
+pub(crate) fn send_watermarks(namespace: &Namespace) {
+    let watermarks = namespace.leaseholder.take_watermarks();
     if !watermarks.is_empty() {
-        pool.send_marks(&watermarks, &[]);
+        namespace.send_marks(&watermarks, &[]);
     }
 }

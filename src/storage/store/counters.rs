@@ -1,10 +1,10 @@
 //! Counters for metrics, and heal events for traces.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use drive::RecordKey;
+use layout::RelocationStats;
 use lifecycle::ActionKind;
 use parking_lot::Mutex;
 use types::RecordHeader;
@@ -56,7 +56,7 @@ pub struct Counters {
     lock_denials: AtomicU64,
     governance_bypasses: AtomicU64,
     lifecycle: Mutex<LifecycleStats>,
-    unreported_moves: Mutex<BTreeMap<u16, [u64; 3]>>,
+    unreported_moves: Mutex<RelocationStats>,
 }
 
 impl Counters {
@@ -113,7 +113,7 @@ impl Counters {
         self.renewal_requests.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Keys that this process has moved to another pool.
+    /// Keys that this process has moved to another namespace.
     pub fn moved_keys(&self) -> u64 {
         self.moved.load(Ordering::Relaxed)
     }
@@ -174,8 +174,8 @@ impl Counters {
         self.damage_changes.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Returns the keys, versions and bytes moved out of each pool since the last call.
-    pub fn take_unreported_moves(&self) -> BTreeMap<u16, [u64; 3]> {
+    /// Returns what has relocated since the last call.
+    pub fn take_unreported_moves(&self) -> RelocationStats {
         std::mem::take(&mut self.unreported_moves.lock())
     }
 
@@ -200,12 +200,11 @@ impl Counters {
         self.tombstones.fetch_add(1, Ordering::Relaxed);
     }
 
-    pub(crate) fn count_moved_key(&self, pool: u16, headers: &[RecordHeader]) {
+    pub(crate) fn count_moved_key(&self, headers: &[RecordHeader]) {
         let mut unreported = self.unreported_moves.lock();
-        let [keys, versions, bytes] = unreported.entry(pool).or_default();
-        *keys += 1;
-        *versions += headers.len() as u64;
-        *bytes += headers.iter().map(|header| header.size).sum::<u64>();
+        unreported.objects += 1;
+        unreported.versions += headers.len() as u64;
+        unreported.bytes += headers.iter().map(|header| header.size).sum::<u64>();
         self.moved.fetch_add(1, Ordering::Relaxed);
     }
 

@@ -141,11 +141,11 @@ pub enum Cause {
     /// The request names an erasure set that this node does not have.
     #[error("no such erasure set on this node")]
     NoSuchSet,
-    /// The request was prepared for the key's previous pool.
-    #[error("the key has moved to another pool")]
+    /// The request was prepared for the key's previous namespace.
+    #[error("the key has moved during a change of width")]
     KeyRelocated,
-    /// A pool relocation kept the operation from getting a consistent result.
-    #[error("keys are being relocated between pools")]
+    /// A namespace relocation kept the operation from getting a consistent result.
+    #[error("keys are being relocated for a change of width")]
     RelocationInProgress,
     /// Relocating now would drop some of the remaining shards of a lost version.
     #[error("cannot move an unrecoverable version until all drives of its new set accept writes")]
@@ -153,9 +153,6 @@ pub enum Cause {
     /// A version cannot be re-encoded safely now.
     #[error("cannot change the parity until all drives are healthy and have the whole version")]
     ParityChangeDeferred,
-    /// The node's command line lacks a pool that owns slots.
-    #[error("this node was started without a pool that is in use")]
-    PoolNotConfigured,
     /// The process is stopping.
     #[error("shutting down")]
     ShuttingDown,

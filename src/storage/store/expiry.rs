@@ -236,7 +236,7 @@ impl ErasureSet {
         }
         let located = locate_record(self.deployment, &loc.record_key);
         let state = self.backlog.state.lock();
-        !state.is_loaded(loc.slot, self.number)
+        !state.is_loaded(loc.slot, self.id)
             || located.is_none_or(|(_, _, location)| {
                 state.has_more_than(0, target, &location)
                     || state.has_dead_letter(target, &location)

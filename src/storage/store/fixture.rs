@@ -58,16 +58,19 @@ impl<'a> Healer<'a> {
         })
     }
 
-    /// Runs one round of a new rebuild in each pool, and returns the drives that it completed.
+    /// Runs one round of a new rebuild in each namespace, and returns the drives that it completed.
     pub fn rebuild_all(self) -> BoxFuture<'a, Vec<VerifiedDrive>> {
         Box::pin(async move {
-            self.store
-                .pools
+            let namespaces = self.store.namespaces.all();
+            for namespace in &namespaces {
+                namespace.rebuilt.lock().clear();
+            }
+            let namespaces = namespaces
                 .iter()
-                .for_each(|pool| pool.rebuilt.lock().clear());
-            let pools = self.store.pool_ids().into_iter();
-            let pools = pools.filter(|pool| self.needs_rebuild(*pool));
-            for mut rebuild in pools.filter_map(|pool| self.rebuild(pool, None)) {
+                .map(|namespace| namespace.id)
+                .filter(|namespace| self.needs_rebuild(*namespace));
+            let rebuilds = Vec::from_iter(namespaces.filter_map(|id| self.rebuild(id, None)));
+            for mut rebuild in rebuilds {
                 while rebuild.step().await == RebuildStep::Continue {}
             }
             self.verified_drives()

@@ -1,4 +1,4 @@
-//! The erasure-coded object store: objects, versions, multipart uploads, heal and pool relocation.
+//! The erasure-coded object store: objects, versions, multipart uploads, heal and namespace relocation.
 //!
 //! Any node encodes and stages the shards of a write. The leaseholder of the key's slot then checks
 //! the preconditions, assigns a sequence number and commits the record to the drives. The `quorum`
@@ -30,7 +30,7 @@
 //! | `transfer` | Copying and deleting the data of a position that moves |
 //! | `heal` | Repair of a key, heal scans and damage resolution |
 //! | `queue` | Loading, delivery, repair and relocation of queue entries |
-//! | `pools` | The pool of each slot |
+//! | `namespaces` | The namespace of each slot |
 //! | `parity` | Re-encoding of a stored version with another parity |
 //! | `expiry` | Lifecycle rules, applied to one key |
 //! | `metadata_update` | Tag, lock and envelope changes of versions and uploads |
@@ -39,7 +39,7 @@
 //! | `object` | Lookup, put, delete, object lock and foreign versions within a set |
 //! | `commit` | Quorum commits and recovery reads |
 //! | `shards` | Staging and reading of shards |
-//! | `set` | The rows, drives, leases, locks and queues of a pool; the queue backlog |
+//! | `set` | The rows, drives, leases, locks and queues of a namespace; the queue backlog |
 //! | `counters` | Metrics |
 //! | `protocol` | Parameters, results and forwarded messages |
 //! | `record`, `encoding` | Record metadata and location; erasure coding and digests |
@@ -82,9 +82,9 @@ mod heal;
 mod list;
 mod metadata_update;
 mod multipart;
+mod namespaces;
 mod object;
 mod parity;
-mod pools;
 mod protocol;
 mod queue;
 mod record;
@@ -104,7 +104,7 @@ pub use heal::scrub::Scrub;
 pub use list::versions::{ListedVersion, VersionsPage, VersionsRequest};
 pub use list::{ListItem, ListPage, ListRequest};
 pub use multipart::Upload;
-pub use pools::SlotPool;
+
 pub use protocol::foreign::{ForeignMetadata, ForeignRemoval, ForeignVersion};
 pub use protocol::heal::{
     DamageKind, DamagedVersion, HealDepth, KeyHealReport, Resolution, VerifiedDrive,
@@ -126,14 +126,12 @@ pub use record::metadata::{
     Checksum, ChecksumForm, ChecksumKind, ChecksumRequirement, Extent, ObjectMetadata,
 };
 pub use record::receipt::{Receipt, ReceiptState};
-pub use set::SetConfig;
 pub use set::bucket_state::{BucketStateSource, ClusterClock};
 pub use set::lifecycle_source::{LifecycleChange, LifecycleSource};
 pub use set::services::{HISTORY_WINDOW_LEN, StoreServices};
 pub use shards::Verification;
 pub use shards::staging::Body;
 pub use shards::stream::StoredVersion;
-pub use store::Store;
 pub use store::drain::BucketWriteGuard;
 pub use store::drives::DriveInspection;
 pub use store::expirer::{DueAction, DueKey, Expirer, ExpiryPage, ExpiryScan, ScanPosition};
@@ -145,5 +143,6 @@ pub use store::multipart::listing::{AbortedPage, ListedUpload, UploadsPage, Uplo
 pub use store::queue::Queue;
 pub use store::reencoder::{ParityCandidate, ParityPage, Reencoder};
 pub use store::relocator::{RelocationPass, RelocationPassStats, Relocator};
+pub use store::{Store, StoreConfig};
 pub use transfer::purge::Purge;
 pub use transfer::{Route, Transfer, TransferKind};

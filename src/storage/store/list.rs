@@ -17,7 +17,7 @@ use types::{BucketId, ObjectKey, RecordHeader, Slot, VersionId};
 use crate::error::Error;
 use crate::list::scan::QuorumScan;
 use crate::object::history::Excerpt;
-use crate::set::pool::{Pool, PoolPart};
+use crate::set::namespace::{Namespace, Partition};
 
 use crate::record::location::KeyLocation;
 use crate::set::ErasureSet;
@@ -181,8 +181,8 @@ impl<T> MergeItem<T> {
     }
 }
 
-/// The ordered listing of one pool.
-struct PoolListing<V: ListView> {
+/// The ordered listing of one namespace.
+struct NamespaceListing<V: ListView> {
     scan: QuorumScan,
     locator: KeyLocator,
     list_start: ListStart,
@@ -196,15 +196,15 @@ struct PoolListing<V: ListView> {
 #[derive(Clone)]
 pub(crate) struct KeyLocator {
     pub(crate) slot_of: Arc<dyn Fn(&ObjectKey) -> Slot + Send + Sync>,
-    /// Returns the source and target pools of a relocating key. `None` if no slot is relocating.
+    /// Returns the source and target namespaces of a relocating key. `None` if no slot is relocating.
     pub(crate) relocation_sets: Option<Arc<RelocationSetsFn>>,
 }
 
-pub(crate) type RelocationSetsFn = dyn Fn(&ObjectKey) -> Option<[Arc<Pool>; 2]> + Send + Sync;
+pub(crate) type RelocationSetsFn = dyn Fn(&ObjectKey) -> Option<[Arc<Namespace>; 2]> + Send + Sync;
 
-impl<V: ListView> PoolListing<V> {
+impl<V: ListView> NamespaceListing<V> {
     async fn start(
-        part: &PoolPart,
+        part: &Partition,
         listed_slots: usize,
         locator: KeyLocator,
         request: &ListRequest,
@@ -212,7 +212,7 @@ impl<V: ListView> PoolListing<V> {
     ) -> Result<Self, Error> {
         let selector = match V::SELECTOR {
             VersionSelector::All => {
-                VersionSelector::Headers(Window::first(part.pool.services.history_window_len))
+                VersionSelector::Headers(Window::first(part.namespace.services.history_window_len))
             }
             selector => selector,
         };
@@ -229,7 +229,7 @@ impl<V: ListView> PoolListing<V> {
         Ok(listing)
     }
 
-    /// Loads the pool's next entry into `peeked`.
+    /// Loads the namespace's next entry into `peeked`.
     async fn advance(&mut self, request: &ListRequest) -> Result<(), Error> {
         self.peeked = None;
         while let Some(entry) = self.scan.next::<V>().await? {
@@ -238,7 +238,7 @@ impl<V: ListView> PoolListing<V> {
                 ListDecision::Omit => None,
                 ListDecision::Undecided => {
                     let excerpt = entry.is_long.then(|| self.excerpt(request, &entry.key));
-                    self.read_key(&self.scan.part.pool, request, &entry.key, excerpt)
+                    self.read_key(&self.scan.part.namespace, request, &entry.key, excerpt)
                         .await?
                 }
             };
@@ -285,7 +285,7 @@ impl<V: ListView> PoolListing<V> {
     /// Reads one key as GET would.
     async fn read_key(
         &self,
-        pool: &Arc<Pool>,
+        namespace: &Arc<Namespace>,
         request: &ListRequest,
         key: &str,
         excerpt: Option<Excerpt>,
@@ -294,7 +294,7 @@ impl<V: ListView> PoolListing<V> {
         let record_key = Arc::new(RecordKey::object(request.bucket, &key));
         let slot = (self.locator.slot_of)(&key);
         V::read_key(
-            &pool.set(slot),
+            &namespace.set(slot),
             &KeyLocation::without_rotation(record_key, slot),
             excerpt,
         )
@@ -317,7 +317,7 @@ impl<V: ListView> PoolListing<V> {
         let Some([source, target]) = relocation_sets(&ObjectKey::parse(key)?) else {
             return Ok(None);
         };
-        let in_source = if source.number == self.scan.part.pool.number {
+        let in_source = if source.id == self.scan.part.namespace.id {
             None
         } else {
             self.read_key(&source, request, key, None).await?
@@ -334,24 +334,24 @@ fn common_prefix<'a>(request: &ListRequest, key: &'a str) -> Option<&'a str> {
     key.get(..end)
 }
 
-/// The ordered listing of all pools.
+/// The ordered listing of all namespaces.
 pub(crate) struct MergedListing<'a, V: ListView> {
     request: &'a ListRequest,
-    listings: Vec<PoolListing<V>>,
+    listings: Vec<NamespaceListing<V>>,
 }
 
 impl<'a, V: ListView> MergedListing<'a, V> {
     pub(crate) async fn start(
-        parts: &[PoolPart],
+        parts: &[Partition],
         locator: &KeyLocator,
         request: &'a ListRequest,
         list_start: ListStart,
     ) -> Result<Self, Error> {
         let mut listings = Vec::new();
-        let listed_slots = PoolPart::count_slots(parts);
+        let listed_slots = Partition::count_slots(parts);
         for part in parts {
             let locator = locator.clone();
-            listings.push(PoolListing::start(
+            listings.push(NamespaceListing::start(
                 part,
                 listed_slots,
                 locator,
@@ -417,7 +417,7 @@ impl<'a, V: ListView> MergedListing<'a, V> {
 
 /// Returns one page of the current objects in `parts`.
 pub(crate) async fn list(
-    parts: &[PoolPart],
+    parts: &[Partition],
     locator: &KeyLocator,
     request: &ListRequest,
 ) -> Result<ListPage, Error> {

@@ -133,10 +133,14 @@ impl<'a> SetUploads<'a> {
             .leaseholder
             .lock(&upload_loc.upload.record_key)
             .await?;
-        let state = match self
-            .upload_state_with(upload_loc, &guard, WaitFor::All)
-            .await
-        {
+        // A drive that was given up must not keep the upload, and so its slot, in the previous rows.
+        // Cleanup needs all drives, so the parts remain in case that drive hides a completion.
+        let wait_for = if self.set.has_given_up(upload_loc.upload.slot) {
+            WaitFor::OnlineWithTimeout
+        } else {
+            WaitFor::All
+        };
+        let state = match self.upload_state_with(upload_loc, &guard, wait_for).await {
             Err(Error::Damaged) => {
                 self.upload_state_without_metadata(upload_loc, &guard)
                     .await?

@@ -109,7 +109,7 @@ impl ParityChange {
             .parity_target(self.limits, header.class, extent.geometry, object_size)
     }
 
-    /// Fails unless every position votes and is writable, and the slot stays in this pool.
+    /// Fails unless every position votes and is writable, and the slot stays in this namespace.
     fn check_row(&self) -> Result<(), Error> {
         let set = &self.set;
         let is_ready = set.voting_drives().len() == set.len()
@@ -151,7 +151,7 @@ impl ParityChange {
             .recover_requested(&guard, loc, Some(self.version))
             .await?;
         recovered.require_proof()?;
-        // After the read, because a pool assignment is applied before the lease that goes with it.
+        // After the read, because a namespace assignment is applied before the lease that goes with it.
         self.check_row()?;
         let header = recovered.history.current().map(|current| current.header);
         let header = header.filter(|header| header.created_seq == copied.header.created_seq);

@@ -17,21 +17,20 @@ use quorum::{ProtocolRule, is_rule_disabled};
 use tokio::sync::{Mutex, Notify};
 use types::{Slot, SlotMask};
 
-use crate::pools::{KeyPools, Pools};
+use crate::namespaces::Namespaces;
 use crate::protocol::queue::{QueueProgress, TargetId, TargetStats};
 use crate::set::backlog::{Backlog, BacklogState};
-use crate::set::pool::Pool;
+use crate::set::namespace::Namespace;
 
 /// The durable queue of a store.
 pub(crate) struct DurableQueue {
-    pools: Vec<Arc<Pool>>,
-    pool_map: Arc<Pools>,
+    namespaces: Arc<Namespaces>,
     pub(crate) backlog: Arc<Backlog>,
-    /// Held for a pool while its entries are scanned or removed. A scan would otherwise load an entry
+    /// Held for a namespace while its entries are scanned or removed. A scan would otherwise load an entry
     /// again that was delivered meanwhile.
-    pool_locks: Vec<Mutex<()>>,
+    namespace_locks: Vec<Mutex<()>>,
     /// Held while entries get new IDs, and while an operator's action could miss them for that
-    /// reason. It is taken before the lock of a pool.
+    /// reason. It is taken before the lock of a namespace.
     rewrite_lock: Mutex<()>,
     /// The number of attempts to give entries new IDs.
     rewrites: AtomicU64,
@@ -53,12 +52,11 @@ impl Drop for ConsumersGuard {
 }
 
 impl DurableQueue {
-    pub(crate) fn new(pools: &[Arc<Pool>], pool_map: &Arc<Pools>, backlog: Arc<Backlog>) -> Self {
+    pub(crate) fn new(namespaces: &Arc<Namespaces>, backlog: Arc<Backlog>) -> Self {
         Self {
-            pools: pools.to_vec(),
-            pool_map: Arc::clone(pool_map),
+            namespaces: Arc::clone(namespaces),
             backlog,
-            pool_locks: pools.iter().map(|_| Mutex::new(())).collect(),
+            namespace_locks: (0..Slot::NAMESPACES).map(|_| Mutex::new(())).collect(),
             rewrite_lock: Mutex::new(()),
             rewrites: AtomicU64::new(0),
             refusals: Notify::new(),
@@ -68,9 +66,12 @@ impl DurableQueue {
     /// Loads, delivers and removes entries. Runs forever.
     pub(crate) async fn run(self: Arc<Self>) {
         let _consumers = ConsumersGuard(Arc::clone(&self.backlog));
-        let pools = join_all(self.pools.iter().map(|pool| self.maintain_pool(pool)));
+        let this = &*self;
+        let namespaces = self.namespaces.run_for_each(|namespace| {
+            Box::pin(async move { this.maintain_namespace(&namespace).await })
+        });
         join4(
-            pools,
+            namespaces,
             self.run_deliveries(),
             self.supervise_targets(),
             self.collect_dead_letters(),
@@ -78,55 +79,52 @@ impl DurableQueue {
         .await;
     }
 
-    /// Returns the pools that may store an entry. The last is its home: the one that owns
+    /// Returns the namespaces that may store an entry. The last is its home: the one that owns
     /// its slot.
-    fn pools_of(&self, id: &QueueEntryId) -> impl Iterator<Item = &Arc<Pool>> + use<'_> {
-        let numbers = match self.pool_map.key_pools(id.change.slot) {
-            Some(KeyPools::Stable(home)) => [None, Some(home)],
-            Some(KeyPools::Relocating { source, target }) => [Some(source), Some(target)],
-            None => [None, None],
-        };
-        numbers
+    fn namespaces_of(&self, id: &QueueEntryId) -> impl Iterator<Item = Arc<Namespace>> + use<> {
+        let map = self.namespaces.snapshot();
+        map.source(id.change.slot)
+            .cloned()
             .into_iter()
-            .filter_map(|number| self.pools.get(number?))
+            .chain([Arc::clone(&map.owner)])
     }
 
-    /// Returns whether a pool may store entries of a slot.
-    fn stores_slot(&self, pool: &Pool, slot: Slot) -> bool {
-        let owner = self.pool_map.slot_pool(slot);
-        owner.pool == pool.id || owner.relocating_from == Some(pool.id)
+    /// Returns whether a namespace may store entries of a slot.
+    fn stores_slot(&self, namespace: &Namespace, slot: Slot) -> bool {
+        self.namespaces
+            .snapshot()
+            .slots_in(namespace.id)
+            .contains(slot)
     }
 
     /// Returns whether the backlog has all pending entries of an entry's key.
     fn is_key_loaded(&self, state: &BacklogState, id: &QueueEntryId) -> bool {
-        let mut pools = self.pools_of(id).peekable();
-        pools.peek().is_some() && pools.all(|pool| state.is_loaded(id.change.slot, pool.number))
+        self.namespaces_of(id)
+            .all(|namespace| state.is_loaded(id.change.slot, namespace.id))
     }
 
     /// Returns whether this process may deliver the oldest entry of a key.
     fn is_deliverable(&self, state: &BacklogState, id: &QueueEntryId) -> bool {
         (self.is_key_loaded(state, id) || is_rule_disabled(ProtocolRule::QueueLoadsBeforeDelivery))
             && self
-                .pools_of(id)
-                .all(|pool| pool.leaseholder.holds(id.change.slot))
+                .namespaces_of(id)
+                .all(|namespace| namespace.leaseholder.holds(id.change.slot))
     }
 
     /// Removes an entry from the backlog, and soon from the drives.
     fn remove_entry(&self, state: &mut BacklogState, id: QueueEntryId) {
         state.target(TargetId(id.target)).remove(&id);
-        for pool in self.pools_of(&id) {
-            state.remove_later(pool.number, id);
+        for namespace in self.namespaces_of(&id) {
+            state.remove_later(namespace.id, id);
         }
     }
 
     /// Returns the slots of which the backlog has all pending entries.
     fn loaded_slots(&self, state: &BacklogState) -> impl Iterator<Item = Slot> {
-        (0..Slot::COUNT).map(Slot::new).filter(|slot| {
-            let mut pools = self
-                .pools
-                .iter()
-                .filter(|pool| self.stores_slot(pool, *slot));
-            pools.all(|pool| state.is_loaded(*slot, pool.number))
+        let map = self.namespaces.snapshot();
+        SlotMask::all().iter().filter(move |slot| {
+            let mut namespaces = map.source(*slot).into_iter().chain([&map.owner]);
+            namespaces.all(|namespace| state.is_loaded(*slot, namespace.id))
         })
     }
 
@@ -179,7 +177,13 @@ impl DurableQueue {
 
     /// Removes the delivered entries from the drives now.
     pub(crate) async fn flush(&self) {
-        join_all(self.pools.iter().map(|pool| self.flush_pool(pool))).await;
+        join_all(
+            self.namespaces
+                .all()
+                .iter()
+                .map(|namespace| self.flush_namespace(namespace)),
+        )
+        .await;
     }
 
     /// Returns the statistics of the targets that are configured or have entries.

@@ -1,4 +1,4 @@
-//! The erasure set of a slot, and the state that the sets of a pool share.
+//! The erasure set of a slot, and the state that the sets of a namespace share.
 //!
 //! The submodules query the drives, and track leases, key locks, slow drives and the keys to heal.
 
@@ -7,6 +7,7 @@ pub(crate) mod bucket_state;
 mod extra_parity;
 pub(crate) mod fences;
 pub(crate) mod file_check;
+pub(crate) mod gate;
 pub(crate) mod heal_queue;
 mod hedge;
 pub(crate) mod key_locks;
@@ -14,7 +15,7 @@ pub(crate) mod leaseholder;
 pub(crate) mod lifecycle_source;
 mod locality;
 pub(crate) mod member;
-pub(crate) mod pool;
+pub(crate) mod namespace;
 pub(crate) mod position;
 mod presumption;
 mod query;
@@ -32,8 +33,7 @@ use std::ops::Deref;
 use std::sync::Arc;
 
 use drive::{
-    Drive, DriveRecord, DriveRecords, InlineFrames, RecordKey, RecordsRequest, Status,
-    VersionSelector,
+    DriveRecord, DriveRecords, InlineFrames, RecordKey, RecordsRequest, Status, VersionSelector,
 };
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
@@ -43,52 +43,30 @@ use quorum::{
 };
 use tokio::sync::Semaphore;
 use tokio::sync::mpsc::UnboundedSender;
-use types::{DeploymentId, Epoch, Geometry, NodeId, RecordHeader, RecordKind, Slot};
+use types::{Epoch, RecordHeader, RecordKind, Slot};
 
 use crate::error::{Cause, Error};
 use crate::record::strip_substitute;
 use crate::set::leaseholder::is_lease_error;
-use crate::set::pool::Pool;
+use crate::set::namespace::Namespace;
 use crate::set::position::Position;
 use crate::set::rows::Row;
 
 use crate::set::stragglers::Stragglers;
 
-/// Consecutive drives of a pool. They form its rows until [`Store::apply_layouts`] is called.
-///
-/// [`Store::apply_layouts`]: crate::Store::apply_layouts
-pub struct SetConfig {
-    /// The deployment ID.
-    pub deployment: DeploymentId,
-    /// The zero-based pool number. Pools may differ in set size and geometry.
-    pub pool: u16,
-    /// The drives, by drive index. A missing drive is represented by one that reports itself
-    /// offline.
-    pub drives: Vec<Arc<dyn Drive>>,
-    /// The node of each drive, in the same order. May be empty if all are on one node.
-    pub nodes: Vec<NodeId>,
-    /// The geometry of `STANDARD` objects.
-    pub standard: Geometry,
-    /// The geometry of `REDUCED_REDUNDANCY` objects.
-    pub reduced: Geometry,
-    /// The set's membership index: the epoch of the latest drive admission (commit rule 10, drive
-    /// admission).
-    pub membership: Epoch,
-}
-
-/// The drives of one slot in one pool. It dereferences to the pool, which has all other state.
+/// The drives of one slot in one namespace. It dereferences to the namespace, which has all other state.
 pub(crate) struct ErasureSet {
-    pub(crate) pool: Arc<Pool>,
+    pub(crate) namespace: Arc<Namespace>,
     pub(crate) slot: Slot,
     /// The positions of the slot's row. A drive index is an index into these.
     pub(crate) drives: Arc<[Position]>,
 }
 
 impl Deref for ErasureSet {
-    type Target = Pool;
+    type Target = Namespace;
 
-    fn deref(&self) -> &Pool {
-        &self.pool
+    fn deref(&self) -> &Namespace {
+        &self.namespace
     }
 }
 
@@ -166,9 +144,9 @@ impl ErasureSet {
         Stragglers::new(Arc::clone(&self.row().members))
     }
 
-    /// Returns whether both are the set of one slot in one pool.
+    /// Returns whether both are the set of one slot in one namespace.
     pub(crate) fn is_same(&self, other: &Self) -> bool {
-        (self.number, self.slot) == (other.number, other.slot)
+        (self.id, self.slot) == (other.id, other.slot)
     }
 
     /// Returns the number of drives.
@@ -245,7 +223,7 @@ impl ErasureSet {
     pub(crate) fn record_log_position(&self, drive_index: usize, fence: Epoch, position: u64) {
         self.rows.with_row(self.slot, |row| {
             if row.fence <= fence {
-                row.members[drive_index].record_log_position(position);
+                row.members[drive_index].drive.record_log_position(position);
             }
         });
     }

@@ -1,4 +1,4 @@
-//! [`Store`]: the erasure sets of all pools, and the entry points for object operations.
+//! [`Store`]: the erasure sets of all namespaces, and the entry points for object operations.
 //!
 //! The submodules route each operation to its set and leaseholder.
 
@@ -7,6 +7,7 @@ pub(crate) mod drives;
 pub(crate) mod expirer;
 pub(crate) mod forward;
 pub(crate) mod healer;
+mod layouts;
 pub(crate) mod mover;
 pub(crate) mod multipart;
 pub(crate) mod queue;
@@ -22,18 +23,21 @@ use std::time::Duration;
 use crypto::Envelope;
 use drive::{Drive, InlineFrames, RecordKey, Status};
 use futures_util::future::BoxFuture;
+use layout::Layout;
+use placement::ConfiguredParity;
 use tokio::time::Instant;
 use types::{BucketId, DeploymentId, Epoch, ObjectKey, RecordHeader, Slot, VersionId};
 
 use crate::commit::rewrite::fetch_record;
-use crate::commit::{BackgroundCommitter, run_watermark_loop};
+use crate::store::layouts::{AppliedLayout, start_namespace};
+
 use crate::counters::Counters;
 use crate::encoding::buffers::InlineBudget;
 use crate::encoding::md5::Md5Pool;
 use crate::error::{Error, WriteError};
 use crate::list::versions::{VersionsPage, VersionsRequest, list_versions};
 use crate::list::{ListPage, ListRequest, list};
-use crate::pools::{Pools, SlotPool};
+use crate::namespaces::Namespaces;
 use crate::protocol::UNEXPECTED_MESSAGE;
 use crate::protocol::foreign::ForeignMetadata;
 use crate::protocol::messages::{ForwardedResponse, KeyOp, StagedVersion};
@@ -45,11 +49,11 @@ use crate::protocol::write::{
 use crate::queue::DurableQueue;
 use crate::record::location::{KeyLocation, locate_record};
 use crate::record::metadata::ObjectMetadata;
+use crate::set::BufferBudget;
 use crate::set::backlog::Backlog;
 use crate::set::key_locks::KeyLocks;
-use crate::set::pool::{Pool, SharedResources};
+use crate::set::namespace::{Namespace, SharedResources};
 use crate::set::services::StoreServices;
-use crate::set::{BufferBudget, SetConfig};
 use crate::shards::inline::KeyRef;
 use crate::shards::staging::Body;
 use crate::shards::stream::StoredVersion;
@@ -62,34 +66,55 @@ use crate::store::multipart::Multipart;
 use crate::store::queue::Queue;
 use crate::store::relocator::Relocator;
 
+/// The drives of a new store.
+pub struct StoreConfig<'a> {
+    /// The deployment ID.
+    pub deployment: DeploymentId,
+    /// The drives, by number. A missing drive is represented by one that reports itself offline.
+    pub drives: Vec<Arc<dyn Drive>>,
+    /// The layout to use until [`Store::apply_layout`] is called. It must have rows.
+    pub layout: &'a Layout,
+    /// The parity settings.
+    pub parity: ConfiguredParity,
+    /// The lowest membership index of any row (commit rule 10, drive admission).
+    pub membership: Epoch,
+}
+
 /// The object store of a node.
 pub struct Store {
     pub(crate) deployment: DeploymentId,
-    pub(crate) pools: Vec<Arc<Pool>>,
-    pub(crate) pool_map: Arc<Pools>,
+    pub(crate) namespaces: Arc<Namespaces>,
+    /// Held while the layout or the parity changes.
+    applied: parking_lot::Mutex<AppliedLayout>,
     pub(crate) queue: Arc<DurableQueue>,
-    /// Serialises changes to a key with its relocation to another pool.
+    /// Serialises changes to a key with its relocation to another namespace.
     pub(crate) relocation_locks: KeyLocks,
     pub(crate) active_writes: Arc<ActiveWrites>,
     pub(crate) services: Arc<StoreServices>,
-    counters: Arc<Counters>,
+    shared: SharedResources,
 }
 
 impl Store {
-    /// Creates a store on `sets`, which must be grouped by pool.
-    ///
-    /// All keys map to the first pool until [`Self::set_slot_pools`] is called.
+    /// Creates a store without leases.
     ///
     /// # Panics
     ///
     /// Panics outside a tokio runtime. Background tasks finish commits and send commit watermarks
     /// until the store is dropped.
-    pub fn new(deployment: DeploymentId, sets: Vec<SetConfig>, services: StoreServices) -> Self {
-        let counters = Arc::new(Counters::default());
+    pub fn new(config: StoreConfig<'_>, services: StoreServices) -> Self {
+        let StoreConfig {
+            deployment,
+            drives,
+            layout,
+            parity,
+            membership,
+        } = config;
         // The upload pool follows the memory limit of the process.
         let download_mib =
             usize::try_from((services.upload_pool.capacity() / 2) >> 20).unwrap_or(0);
         let shared = SharedResources {
+            deployment,
+            drives: Arc::default(),
             backlog: Arc::new(Backlog {
                 rules: services.queue_rules.clone(),
                 ..Backlog::default()
@@ -97,51 +122,31 @@ impl Store {
             download_budget: BufferBudget::new(download_mib),
             inline_budget: InlineBudget::new(services.inline_memory),
             md5: Arc::new(Md5Pool::new()),
-            counters: Arc::clone(&counters),
+            counters: Arc::default(),
             services: Arc::new(services),
         };
-        let start = |(number, sets): (usize, &[SetConfig])| {
-            // The channel needs no bound: it only carries pending commits, and no commit starts
-            // while too few drives are healthy (commit rule 4, one commit at a time).
-            let (background_commits, incoming) = tokio::sync::mpsc::unbounded_channel();
-            let pool = Arc::new(Pool::new(number, sets, &shared, background_commits));
-            tokio::spawn(BackgroundCommitter::new(incoming));
-            tokio::spawn(run_watermark_loop(Arc::downgrade(&pool)));
-            pool
-        };
-        let pools = Vec::from_iter(
-            sets.chunk_by(|one, next| one.pool == next.pool)
-                .enumerate()
-                .map(start),
-        );
-        let pool_map = Arc::new(Pools::new(&pools));
-        Self {
+        for (number, drive) in (0..).zip(drives) {
+            shared.drives.get(number).attach(drive);
+        }
+        shared.drives.merge_peer_log_positions();
+        let current = start_namespace(layout, parity, &shared);
+        let namespaces = Arc::new(Namespaces::new(Arc::clone(&current)));
+        let store = Self {
             deployment,
-            queue: Arc::new(DurableQueue::new(&pools, &pool_map, shared.backlog)),
-            pools,
-            pool_map,
+            queue: Arc::new(DurableQueue::new(&namespaces, Arc::clone(&shared.backlog))),
+            namespaces,
+            applied: parking_lot::Mutex::new(AppliedLayout { current, parity }),
             relocation_locks: KeyLocks::new(),
             active_writes: Arc::default(),
-            services: shared.services,
-            counters,
-        }
-    }
-
-    /// Sets the owning pool of each slot.
-    ///
-    /// Call it before any key is stored in that pool, and before applying the lease grants that
-    /// accompany a change.
-    pub fn set_slot_pools(&self, slot_pools: &[SlotPool]) {
-        if !self.pool_map.set_slot_pools(slot_pools) {
-            return;
-        }
-        let from = |slot: &Slot| self.pool_map.slot_pool(*slot).relocating_from;
-        let slots = || (0..Slot::COUNT).map(Slot::new);
-        for pool in &self.pools {
-            *pool.outgoing_slots.write() =
-                slots().filter(|slot| from(slot) == Some(pool.id)).collect();
-            *pool.relocating_slots.write() = slots().filter(|slot| from(slot).is_some()).collect();
-        }
+            services: Arc::clone(&shared.services),
+            shared,
+        };
+        let admission = layout::Admission {
+            epoch: membership.as_u64(),
+            in_quorum: true,
+        };
+        store.apply_layout(layout, &vec![admission; layout.drives.len()], || {});
+        store
     }
 
     /// Applies a lease grant to this process.
@@ -151,8 +156,8 @@ impl Store {
     pub fn grant(&self, slot: Slot, epoch: Epoch) {
         let backlog = &self.queue.backlog;
         backlog.state.lock().begin_epoch(slot, epoch);
-        for pool in &self.pools {
-            pool.leaseholder.grant(slot, epoch);
+        for namespace in &self.namespaces.all() {
+            namespace.leaseholder.grant(slot, epoch);
         }
         backlog.grants.fetch_add(1, Ordering::Release);
     }
@@ -161,8 +166,8 @@ impl Store {
     /// lease.
     pub fn observe_remote_grant(&self, slot: Slot, epoch: Epoch) {
         self.queue.backlog.state.lock().begin_epoch(slot, epoch);
-        for pool in &self.pools {
-            pool.leaseholder.observe_remote_grant(slot, epoch);
+        for namespace in &self.namespaces.all() {
+            namespace.leaseholder.observe_remote_grant(slot, epoch);
         }
     }
 
@@ -186,14 +191,14 @@ impl Store {
         Queue { store: self }
     }
 
-    /// Returns the handle for relocation between pools.
+    /// Returns the handle for relocation between namespaces.
     pub fn relocator(&self) -> Relocator<'_> {
         Relocator { store: self }
     }
 
-    /// Returns the handle for moving positions between the drives of a pool.
-    pub fn mover(&self, pool: u16) -> Option<Mover> {
-        self.pool(pool).ok().map(Mover::new)
+    /// Returns the handle for moving the positions of the current rows.
+    pub fn mover(&self) -> Mover {
+        Mover::new(&self.applied.lock().current, &self.shared.drives)
     }
 
     /// Returns the deployment ID.
@@ -206,36 +211,29 @@ impl Store {
     /// If the cluster state assigns the slot to this process but this returns `false`, the lease
     /// was rejected by a drive or released, and a new grant is needed.
     pub fn holds_lease(&self, slot: Slot) -> bool {
-        self.pools.iter().all(|pool| pool.leaseholder.holds(slot))
+        self.namespaces
+            .snapshot()
+            .iter()
+            .all(|namespace| namespace.leaseholder.holds(slot))
+    }
+
+    /// Returns whether this process holds the slot's lease, and a renewal would not make the parity
+    /// change or relocation of a multipart version start again.
+    pub fn can_renew_lease(&self, slot: Slot) -> bool {
+        let map = self.namespaces.snapshot();
+        map.iter()
+            .all(|namespace| namespace.leaseholder.can_renew(slot))
     }
 
     /// Returns the store's counters.
     pub fn counters(&self) -> &Counters {
-        &self.counters
-    }
-
-    /// Returns whether a pool can contain data. Pending and decommissioned pools do not affect
-    /// cluster health.
-    pub fn is_pool_in_use(&self, pool: u16) -> bool {
-        self.pool_map.snapshot().is_used(pool)
-    }
-
-    /// Sets the erasure geometries of new objects in a pool.
-    pub fn set_classes(&self, pool: u16, classes: placement::StorageClasses) {
-        if let Ok(pool) = self.pool(pool) {
-            *pool.classes.write() = classes;
-        }
-    }
-
-    /// Returns the erasure geometries of new objects in a pool.
-    pub fn classes(&self, pool: u16) -> Option<placement::StorageClasses> {
-        Some(*self.pool(pool).ok()?.classes.read())
+        &self.shared.counters
     }
 
     /// Returns whether every set in use has enough healthy drives for a write.
     pub fn is_writable(&self) -> bool {
-        let accepts_writes = |pool: &Arc<Pool>| {
-            let table = pool.rows.table();
+        let accepts_writes = |namespace: &Arc<Namespace>| {
+            let table = namespace.rows.table();
             let mut slots = table
                 .rows
                 .iter()
@@ -245,11 +243,12 @@ impl Store {
             });
             is_healthy
                 || slots.all(|slot| {
-                    pool.set(slot)
+                    namespace
+                        .set(slot)
                         .can_write_objects(types::StorageClass::Standard)
                 })
         };
-        self.pool_map.snapshot().has_all_pools() && self.pools_in_use().iter().all(accepts_writes)
+        self.namespaces_in_use().iter().all(accepts_writes)
     }
 
     /// Checks a write's preconditions early, to avoid receiving a body that would be rejected.
@@ -275,7 +274,7 @@ impl Store {
                 Preconditions::Foreign(foreign) => Some(foreign),
                 _ => None,
             };
-            let current = self.lookup_across_pools(&location, |set| async move {
+            let current = self.lookup_across_namespaces(&location, |set| async move {
                 let found = set
                     .read_requested(loc, foreign.map(|foreign| foreign.id), InlineFrames::Small)
                     .await?;
@@ -373,7 +372,7 @@ impl Store {
         Box::pin(async move {
             let location = placement::locate(self.deployment, bucket, key);
             let loc = &KeyLocation::new(RecordKey::object(bucket, key), &location, 0);
-            self.lookup_across_pools(&location, |set| async move {
+            self.lookup_across_namespaces(&location, |set| async move {
                 set.find_record(loc, version, false, frames).await
             })
             .await
@@ -564,7 +563,7 @@ impl Store {
     /// [`Error::Unavailable`] if any set lacks a read quorum.
     pub fn list<'a>(&'a self, request: &'a ListRequest) -> BoxFuture<'a, Result<ListPage, Error>> {
         Box::pin(async move {
-            self.list_across_pools(|parts| async move {
+            self.list_across_namespaces(|parts| async move {
                 list(&parts, &self.key_locator(request.bucket), request).await
             })
             .await
@@ -581,7 +580,7 @@ impl Store {
         request: &'a VersionsRequest,
     ) -> BoxFuture<'a, Result<VersionsPage, Error>> {
         Box::pin(async move {
-            self.list_across_pools(|parts| async move {
+            self.list_across_namespaces(|parts| async move {
                 list_versions(&parts, &self.key_locator(request.keys.bucket), request).await
             })
             .await
@@ -591,10 +590,10 @@ impl Store {
     /// Returns the keys whose locks clients hold or await on this process, with the age of each
     /// lock.
     pub fn locked_keys(&self) -> Vec<(BucketId, ObjectKey, Duration)> {
-        let locked = self
-            .pools
+        let namespaces = self.namespaces.all();
+        let locked = namespaces
             .iter()
-            .flat_map(|pool| pool.leaseholder.client_locks());
+            .flat_map(|namespace| namespace.leaseholder.client_locks());
         let key = |(record_key, since): (Arc<RecordKey>, Instant)| {
             let (bucket, key, _) = locate_record(self.deployment, &record_key)?;
             Some((bucket, key, since.elapsed()))

@@ -24,8 +24,9 @@ use crate::error::Error;
 use crate::queue::drives::BODIES_PER_REQUEST;
 use crate::record::location::slot_of_record;
 use crate::set::fences::fence_request;
-use crate::set::member::{ChangeLog, KeyChanges, Member};
-use crate::set::pool::Pool;
+use crate::set::gate::{ChangeLog, KeyChanges};
+use crate::set::member::Member;
+use crate::set::namespace::Namespace;
 use crate::transfer::index::{
     IndexReader, KeyRecords, any_membership, list_queue, remove_from_queue,
 };
@@ -93,7 +94,7 @@ struct Comparison {
 /// A slot leaves [`Self::routes`] at its first error, because a request with an unknown outcome
 /// could still change the target.
 pub struct Transfer {
-    pool: Arc<Pool>,
+    namespace: Arc<Namespace>,
     kind: TransferKind,
     source: Arc<Member>,
     routes: BTreeMap<Slot, Route>,
@@ -110,22 +111,22 @@ pub struct Transfer {
 
 impl Drop for Transfer {
     fn drop(&mut self) {
-        *self.source.changes.lock() = ChangeLog::default();
+        *self.source.drive.changes.lock() = ChangeLog::default();
     }
 }
 
 impl Transfer {
     pub(crate) fn new(
-        pool: &Arc<Pool>,
+        namespace: &Arc<Namespace>,
         kind: TransferKind,
         source: u16,
         routes: BTreeMap<Slot, Route>,
     ) -> Self {
-        let source = pool.member(source);
+        let source = namespace.member(source);
         let slots = routes.keys().copied().collect();
-        *source.changes.lock() = ChangeLog::new(slots);
+        *source.drive.changes.lock() = ChangeLog::new(namespace.id, slots);
         Self {
-            pool: Arc::clone(pool),
+            namespace: Arc::clone(namespace),
             kind,
             source,
             routes,
@@ -165,7 +166,7 @@ impl Transfer {
                 .for_each(|route| route.fence = fence);
             self.for_each_slot(|ends| Box::pin(ends.raise_fences()))
                 .await;
-            let (changes, overflowed) = self.source.changes.lock().take(slots, fence);
+            let (changes, overflowed) = self.source.drive.changes.lock().take(slots, fence);
             self.changes = changes;
             let slots = std::mem::take(&mut self.uncompared).or(overflowed);
             let mut by_target = BTreeMap::<u16, SlotMask>::new();
@@ -178,18 +179,19 @@ impl Transfer {
             }
             let source = self
                 .source
-                .unchecked()
+                .drive
+                .unchecked(self.namespace.id)
                 .ok()
                 .filter(|_| !by_target.is_empty());
             let read_target = |(target, slots)| {
                 (
                     target,
-                    IndexReader::new(&(self.pool.member(target) as _), slots, &[]),
+                    IndexReader::new(&self.namespace.member(target).as_drive(), slots, &[]),
                 )
             };
             self.comparison = source.map(|source| Comparison {
                 slots,
-                source: IndexReader::new(source, slots, &[]),
+                source: IndexReader::new(&source, slots, &[]),
                 targets: by_target.into_iter().map(read_target).collect(),
             });
         })
@@ -247,7 +249,7 @@ impl Transfer {
         Box::pin(async move {
             let healed = self.source.heal_watermarks().await.unwrap_or_default();
             self.routes.retain(|_, route| {
-                self.source.is_voting() && self.pool.member(route.target).is_voting()
+                self.source.is_voting() && self.namespace.member(route.target).is_voting()
             });
             for (&slot, route) in &self.routes {
                 let mut update =
@@ -265,7 +267,7 @@ impl Transfer {
                         committed,
                         complete: 0,
                     }));
-                self.pool.member(route.target).mark_committed(update);
+                self.namespace.member(route.target).mark_committed(update);
             }
         })
     }
@@ -304,8 +306,8 @@ impl Transfer {
             }
         };
         let slots = self.comparison.insert(comparison).slots;
-        let slot =
-            slot_of_record(self.pool.deployment, &name).filter(|slot| slots.contains(*slot))?;
+        let slot = slot_of_record(self.namespace.deployment, &name)
+            .filter(|slot| slots.contains(*slot))?;
         let target = self.routes.get(&slot)?.target;
         let copy = self.key_copy(slot, Arc::new(RecordKey::from_bytes(&name)?))?;
 
@@ -326,7 +328,7 @@ impl Transfer {
         } = self.ends(slot, route).ok()?;
         Some(KeyCopy {
             kind: self.kind,
-            set: self.pool.set(slot),
+            set: self.namespace.set(slot),
             position: route.position.into(),
             source,
             target,
@@ -337,7 +339,7 @@ impl Transfer {
 
     fn ends(&self, slot: Slot, route: &Route) -> Result<SlotEnds, drive::Error> {
         let epoch = self
-            .pool
+            .namespace
             .leaseholder
             .latest_fence(slot)
             .epoch
@@ -348,9 +350,9 @@ impl Transfer {
             epoch: route.fence,
         };
         Ok(SlotEnds {
-            source: Arc::clone(self.source.unchecked()?),
+            source: self.source.drive.unchecked(self.namespace.id)?,
             source_fence,
-            target: self.pool.member(route.target),
+            target: self.namespace.member(route.target).as_drive(),
             fence,
         })
     }

@@ -75,17 +75,28 @@ helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
 {{- end }}
 
 {{/*
-Rejects a change to the drive list of the installed StatefulSet, other than of its scheme. It does
-not compare `replicas`, which is 0 while all pods are stopped. `helm template` skips the lookup.
+Rejects a change to the drive list of the `installed` StatefulSet, other than of its scheme, more
+pods or a confirmed shrink. It counts the pods in that list, because the StatefulSet's `replicas` is
+0 while all pods are stopped.
 */}}
 {{- define "sarsen.validateLayout" -}}
-{{- $requested := regexReplaceAll "^https?://" (include "sarsen.drives" .) "" }}
-{{- $statefulSet := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "sarsen.fullname" .) }}
-{{- range dig "spec" "template" "spec" "containers" list $statefulSet }}
+{{- $values := .root.Values }}
+{{- $requested := include "sarsen.drives" .root }}
+{{- $pods := `\{0\.\.\.\d+\}` }}
+{{- $changeable := printf "^https?://|%s" $pods }}
+{{- range dig "spec" "template" "spec" "containers" list .installed }}
   {{- if eq .name "sarsen" }}
-    {{- $installed := regexReplaceAll "^https?://" (index .args 1) "" }}
-    {{- if ne $installed $requested }}
-      {{- fail (printf "the drives cannot change from %s to %s: restore mode, replicas, drivesPerNode and clusterDomain" $installed $requested) }}
+    {{- $installed := index .args 1 }}
+    {{- if ne (regexReplaceAll $changeable $installed "") (regexReplaceAll $changeable $requested "") }}
+      {{- fail (printf "the drives cannot change from %s to %s: restore mode, drivesPerNode and clusterDomain" $installed $requested) }}
+    {{- end }}
+    {{- $before := regexFind $pods $installed | trimPrefix "{0..." | trimSuffix "}" | atoi | add1 }}
+    {{- $after := int $values.replicas }}
+    {{- if and (lt $after $before) (ne $after (int $values.shrinkTo)) }}
+      {{- fail (printf "lowering replicas from %d to %d stops pods that may hold data: drain them, then set shrinkTo=%d" $before $after $after) }}
+    {{- end }}
+    {{- if and (gt $after $before) $values.shrinkTo (eq $values.mode "distributed") }}
+      {{- fail "shrinkTo would confirm a later shrink by mistake: set shrinkTo=0" }}
     {{- end }}
   {{- end }}
 {{- end }}

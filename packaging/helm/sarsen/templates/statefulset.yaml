@@ -1,5 +1,7 @@
 {{- include "sarsen.validate" . }}
-{{- include "sarsen.validateLayout" . }}
+{{- /* `helm template` skips the lookup. */}}
+{{- $installed := lookup "apps/v1" "StatefulSet" .Release.Namespace (include "sarsen.fullname" .) }}
+{{- include "sarsen.validateLayout" (dict "root" . "installed" $installed) }}
 {{- $distributed := eq .Values.mode "distributed" }}
 {{- $persistence := .Values.persistence }}
 {{- $drives := untilStep 1 (int (add1 .Values.drivesPerNode)) 1 }}

@@ -34,7 +34,7 @@ pub(super) async fn sync_state(cluster_state: &ClusterState, parts: &Parts) -> R
 }
 
 /// Returns whether this is a read-only request that operators or the console need after the loss of
-/// the Raft quorum. The preview of abandoning a pool then fails with the remedy.
+/// the Raft quorum.
 fn works_without_quorum(parts: &Parts) -> bool {
     let routes: &[&str] = match parts.method {
         Method::GET => &[
@@ -50,10 +50,10 @@ fn works_without_quorum(parts: &Parts) -> bool {
             "fault-tolerance",
             "info",
             "jobs",
+            "layout/status",
             "log",
             "metrics",
             "metrics-history",
-            "pools/abandon",
             "pools/list",
             "rate-limits",
             "share-links/self",

@@ -4,6 +4,7 @@ mod access;
 mod apply;
 pub(super) mod config;
 mod damage;
+mod drive_groups;
 mod events;
 mod fault_map;
 mod groups;
@@ -19,7 +20,6 @@ mod node_ca;
 mod operations;
 mod parity;
 pub(crate) mod policies;
-mod pools;
 mod prometheus;
 mod root;
 mod tenants;
@@ -112,11 +112,11 @@ pub(crate) enum AdminCommand {
     /// Change the parity of stored objects.
     #[command(subcommand)]
     Parity(parity::ParityCommand),
-    /// Show the status of pools, decommission a pool, or abandon a lost one.
+    /// List drive groups (MinIO's pools), or move all data off one.
     #[command(alias = "decom")]
-    Decommission(pools::DecommissionArgs),
-    /// Rebalance objects across pools and show the progress.
-    Rebalance(pools::RebalanceArgs),
+    Decommission(drive_groups::DecommissionArgs),
+    /// Even out the fill of the drives, and show the progress.
+    Rebalance(drive_groups::RebalanceArgs),
     /// Export and import bucket settings or IAM data.
     Cluster(operations::ClusterArgs),
     /// Show the site replication of a MinIO server. For Sarsen, see `standby`.

@@ -20,7 +20,7 @@ const TOO_NEW: FormatLevel = FormatLevel(SUPPORTED_LEVEL.0 + 1);
 
 /// Returns the configuration of node 1, with one drive and unreachable peers.
 fn config(peers: &[u64]) -> ClusterStateConfig {
-    let drive: Arc<dyn Drive> = Arc::new(MemoryDrive::at(0, 0));
+    let drive: Arc<dyn Drive> = Arc::new(MemoryDrive::at(0));
     let secret = ClusterSecret::from_bytes([7; 32]);
     let mut config = ClusterStateConfig::single_node(vec![drive], secret, 1);
     let peers = peers.iter().map(|node| (*node, NodeConfig::default()));

@@ -126,6 +126,19 @@ pub(super) async fn update_drive(
 }
 
 impl Mirror {
+    /// Overwrites a copy that may belong to another history.
+    pub(super) async fn replace_copy(
+        &self,
+        drive: &dyn Drive,
+        scan: &[RawRecord],
+    ) -> Result<(), drive::Error> {
+        if let Some(chunks) = &self.chunks {
+            chunks.copy_to(drive, &self.cipher).await?;
+        }
+        let replaced = update_drive(drive, scan, &self.newest, &self.cipher, Update::Replace);
+        replaced.await.map(drop)
+    }
+
     /// Writes the records that a drive lacks. Returns whether it then holds all of them.
     ///
     /// The drive must already hold the chunks of the snapshot.

@@ -183,16 +183,15 @@ impl ChunkSet {
     }
 }
 
-/// Checks that a majority of the drives, and half of those of each pool, took all chunks. Any pool
-/// may be the only survivor, and its log is purged like that of the others.
+/// Checks that a majority of the drives took all chunks.
 fn check_quorum(drives: &[Arc<dyn Drive>], outcomes: &Outcomes) -> Result<(), Error> {
-    let mut surplus: BTreeMap<u16, i32> = BTreeMap::new();
+    let mut stored = 0;
     let mut cause = String::new();
     for drive in drives {
         let identity = drive.identity();
-        let changed = || Error::snapshot("a drive was replaced or its pool returned meanwhile");
+        let changed = || Error::snapshot("a drive was replaced or returned meanwhile");
         let outcome = outcomes.get(&identity.drive).ok_or_else(changed)?;
-        *surplus.entry(identity.pool).or_default() += if outcome.is_ok() { 1 } else { -1 };
+        stored += usize::from(outcome.is_ok());
         if let Err(error) = outcome {
             cause = format!(
                 "too few drives stored it; drive {}: {error}",
@@ -200,7 +199,7 @@ fn check_quorum(drives: &[Arc<dyn Drive>], outcomes: &Outcomes) -> Result<(), Er
             );
         }
     }
-    let has_quorum = surplus.values().sum::<i32>() > 0 && surplus.values().all(|count| *count >= 0);
+    let has_quorum = 2 * stored > drives.len();
     has_quorum.then_some(()).ok_or(Error::Snapshot(cause))
 }
 
@@ -272,7 +271,7 @@ pub(crate) async fn write_snapshot(
     let mut guard = mirror.lock().await;
     if content.len() <= CHUNK_LEN {
         guard.write(&change(content.to_vec())).await?;
-        guard.exclusions.needs_space = false;
+        guard.pair.needs_space = false;
         if guard.chunks.take().is_some() {
             let drives = guard.drives.clone();
             drop(guard);
@@ -285,8 +284,8 @@ pub(crate) async fn write_snapshot(
         }
         return Ok(());
     }
-    guard.refresh_pools().await?;
-    guard.exclude_full_pools().await?;
+    guard.refresh_pair().await?;
+    guard.exclude_full_drive().await?;
     let drives = guard.drives.clone();
     let cipher = guard.cipher.clone();
     drop(guard);
@@ -296,7 +295,7 @@ pub(crate) async fn write_snapshot(
     let staged = async {
         let (manifest, outcomes) = chunks.write(&drives, &cipher, is_closed).await?;
         let mut guard = mirror.lock().await;
-        let history = guard.update_exclusions().await?;
+        let history = guard.update_pair().await;
         check_quorum(&guard.drives, &outcomes)?;
         Ok((guard, history, manifest, outcomes))
     };

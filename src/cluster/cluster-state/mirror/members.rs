@@ -4,7 +4,7 @@
 //! new members, and then writes that record to a majority of the old ones and of the new ones. A
 //! start that can read either group therefore finds the change.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -20,10 +20,10 @@ pub(super) const MEMBERS_RECORD: &str = "drives";
 
 type Drives = Vec<Arc<dyn Drive>>;
 
-/// The drives that store a node's copy of the cluster state: their sets and indices, by pool. All
-/// drives of an unlisted pool are members.
+/// The numbers of the drives that store a node's copy of the cluster state. Until they are first
+/// recorded, all of its drives are members.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct MirrorMembers(BTreeMap<u16, BTreeSet<(u16, u8)>>);
+pub struct MirrorMembers(Option<BTreeSet<u16>>);
 
 impl MirrorMembers {
     /// Reads the newest record on a node's drives.
@@ -36,41 +36,23 @@ impl MirrorMembers {
         })
     }
 
-    /// Whether the drive at this position is a member.
+    /// Whether a drive is a member.
     pub fn contains(&self, drive: &Identity) -> bool {
         self.0
-            .get(&drive.pool)
-            .is_none_or(|members| members.contains(&(drive.set, drive.drive_index)))
+            .as_ref()
+            .is_none_or(|members| members.contains(&drive.number))
     }
 
-    /// Whether no drive of a pool is a member any more.
-    pub fn has_left(&self, pool: u16) -> bool {
-        self.0.get(&pool).is_some_and(BTreeSet::is_empty)
-    }
-
-    fn new(drives: &[Arc<dyn Drive>], pools: &BTreeSet<u16>) -> Self {
-        let mut members = Self(pools.iter().map(|pool| (*pool, BTreeSet::new())).collect());
-        for drive in drives.iter().map(|drive| drive.identity()) {
-            members
-                .0
-                .entry(drive.pool)
-                .or_default()
-                .insert((drive.set, drive.drive_index));
-        }
-        members
-    }
-
-    /// Makes the drives of new pools members, even if an earlier pool had the same number.
-    pub(super) fn include_pools_of(&mut self, added: &[Arc<dyn Drive>]) {
-        for drive in added {
-            self.0.remove(&drive.identity().pool);
-        }
+    fn new(drives: &[Arc<dyn Drive>]) -> Self {
+        Self(Some(
+            drives.iter().map(|drive| drive.identity().number).collect(),
+        ))
     }
 
     pub(super) fn to_record(&self) -> Option<RecordChange> {
-        (!self.0.is_empty()).then(|| RecordChange {
+        self.0.as_ref().map(|members| RecordChange {
             name: MEMBERS_RECORD.to_owned(),
-            content: serde_json::to_vec(&self.0).ok(),
+            content: serde_json::to_vec(members).ok(),
         })
     }
 }
@@ -102,17 +84,17 @@ impl StoredMembers {
         {
             // The other drives take over, and can never prove that their copy is current.
             return Self {
-                members: MirrorMembers::new(drives, &BTreeSet::new()),
+                members: MirrorMembers::new(drives),
                 sequence,
                 missing: drives.len() + 1,
             };
         }
-        let present = MirrorMembers::new(drives, &BTreeSet::new()).0;
-        let missing = present
-            .iter()
-            .filter_map(|(pool, present)| Some(members.0.get(pool)?.difference(present).count()))
-            .sum();
         drives.retain(|drive| members.contains(&drive.identity()));
+        let missing = members
+            .0
+            .as_ref()
+            .map_or(0, BTreeSet::len)
+            .saturating_sub(drives.len());
         Self {
             members,
             sequence,
@@ -123,18 +105,14 @@ impl StoredMembers {
 
 impl Mirror {
     /// Makes `drives` the members. The caller must prevent concurrent snapshot writes.
-    pub(crate) async fn set_members(
-        &mut self,
-        drives: Drives,
-        pools: &BTreeSet<u16>,
-    ) -> Result<(), Error> {
-        let members = MirrorMembers::new(&drives, pools);
+    pub(crate) async fn set_members(&mut self, drives: Drives) -> Result<(), Error> {
+        let members = MirrorMembers::new(&drives);
         if members == self.members && self.is_sequence_reserved {
             return Ok(());
         }
         let record = Vec::from_iter(members.to_record());
         let current =
-            MirrorMembers::new(&[&self.drives[..], &self.exclusions.drives].concat(), pools);
+            MirrorMembers::new(&[&self.drives[..], self.pair.excluded.as_slice()].concat());
         if members == current {
             self.write(&record).await?;
             self.members = members;
@@ -143,10 +121,9 @@ impl Mirror {
         // A start must find the old members if the new record reaches only a minority.
         self.write(current.to_record().as_slice()).await?;
         self.members = current;
-        let (counted, exclusions) = self.exclusions.regroup(drives);
-        let scans = scan_within(&counted, PREFIX, Duration::ZERO).await;
+        let scans = scan_within(&drives, PREFIX, Duration::ZERO).await;
         let mut intact = 0;
-        for (drive, scan) in counted.iter().zip(scans) {
+        for (drive, scan) in drives.iter().zip(scans) {
             let Ok(scan) = scan else { continue };
             let is_current = if self.members.contains(&drive.identity()) {
                 self.recover_drive(drive.as_ref(), &scan).await
@@ -156,14 +133,14 @@ impl Mirror {
             intact +=
                 usize::from(is_current && matches!(drive.status(), Status::Online | Status::Full));
         }
-        if 2 * intact <= counted.len() {
+        if 2 * intact <= drives.len() {
             return Err(Error::TooFewDrives);
         }
         // If a write fails from here on, the next one first records the members in effect again.
         self.is_sequence_reserved = false;
         self.write_once(&Vec::from_iter(&record), &|_| true).await?;
-        (self.drives, self.exclusions, self.members) = (counted, exclusions, members);
-        self.exclusions.is_position_due = true;
+        (self.drives, self.pair.excluded, self.members) = (drives, None, members);
+        self.pair.is_position_due = true;
         self.write(&record).await
     }
 }
@@ -179,7 +156,7 @@ mod tests {
     impl Node {
         /// Returns seven drives, and a mirror on the first three.
         async fn new() -> (Self, Mirror) {
-            let drives = (0..7).map(|index| MemoryDrive::at(0, index)).collect();
+            let drives = (0..7).map(MemoryDrive::at).collect();
             let node = Self(
                 drives,
                 StateCipher::new(&ClusterSecret::generate().unwrap()),
@@ -229,10 +206,7 @@ mod tests {
         for members in [0b1_u8, 0b1_1111, 0b111_0000] {
             for online in 0..0x80 {
                 let (node, mut mirror) = Node::new().await;
-                mirror
-                    .set_members(node.select(members), &[0].into())
-                    .await
-                    .unwrap();
+                mirror.set_members(node.select(members)).await.unwrap();
                 write(&mut mirror, "new").await;
                 node.attach(online);
                 let has_majority = 2 * (online & members).count_ones() > members.count_ones();
@@ -254,17 +228,9 @@ mod tests {
     async fn change_needs_a_majority_of_the_old_and_of_the_new_members() {
         for online in [0b111_0001, 0b001_0111] {
             let (node, mut mirror) = Node::new().await;
-            mirror
-                .set_members(node.select(0b111), &[0].into())
-                .await
-                .unwrap();
+            mirror.set_members(node.select(0b111)).await.unwrap();
             node.attach(online);
-            assert!(
-                mirror
-                    .set_members(node.select(0b111_0000), &[0].into())
-                    .await
-                    .is_err()
-            );
+            assert!(mirror.set_members(node.select(0b111_0000)).await.is_err());
             node.attach(0b110);
             write(&mut mirror, "new").await;
             node.attach(0x7f);
@@ -275,10 +241,7 @@ mod tests {
     #[tokio::test]
     async fn removed_members_count_as_offline() {
         let (node, mut mirror) = Node::new().await;
-        mirror
-            .set_members(node.select(0b111), &[0].into())
-            .await
-            .unwrap();
+        mirror.set_members(node.select(0b111)).await.unwrap();
         node.attach(0b011);
         write(&mut mirror, "new").await;
         node.attach(0x7f);

@@ -21,7 +21,7 @@ struct Drives([MemoryDrive; 3]);
 
 impl Drives {
     fn new() -> Self {
-        Self([0, 1, 2].map(|drive_index| MemoryDrive::at(0, drive_index)))
+        Self([0, 1, 2].map(MemoryDrive::at))
     }
 
     /// Takes exactly these drives offline.

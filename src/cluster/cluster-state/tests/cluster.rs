@@ -383,17 +383,13 @@ async fn eighth_node_is_a_learner() {
 #[tokio::test(start_paused = true)]
 async fn learners_replace_offline_voters_until_they_return() {
     let cluster = Cluster::bootstrap(9).await;
-    let (pool, set, drive_index, drive) = Default::default();
     let bootstrap = Command::Bootstrap {
         deployment: String::new(),
         drives: vec![PositionedDrive {
-            pool,
-            set,
-            index: drive_index,
-            drive,
+            number: 0,
+            drive: String::new(),
         }],
-        slot_owners: Vec::new(),
-        layouts: Default::default(),
+        layout: Box::default(),
     };
     cluster.node(9).propose(bootstrap).await.unwrap();
     let voters = || Vec::from_iter(cluster.node(9).voters());
@@ -454,7 +450,7 @@ async fn detached_node_follows_a_compacted_log_and_never_votes() {
 
 #[tokio::test(start_paused = true)]
 async fn half_of_the_drives_yield_the_last_change_unless_one_was_emptied() {
-    let memory_drives = [0, 1, 2, 3].map(|drive_index| MemoryDrive::at(0, drive_index));
+    let memory_drives = [0, 1, 2, 3].map(MemoryDrive::at);
     let drives = memory_drives
         .iter()
         .map(|memory_drive| Arc::new(memory_drive.clone()) as _);

@@ -14,7 +14,7 @@ use tokio::time::timeout;
 use types::Epoch;
 
 fn new_drives(count: u8) -> Vec<Arc<MemoryDrive>> {
-    let drive = |drive_index| Arc::new(MemoryDrive::at(0, drive_index));
+    let drive = |drive_index| Arc::new(MemoryDrive::at(drive_index));
     (0..count).map(drive).collect()
 }
 

@@ -44,7 +44,7 @@ fn valid_requests() -> [Op; 4] {
         metadata: "meta".into(),
     }));
     let target = Some(proto::DriveTarget {
-        position: Some((0, 0, 0).into()),
+        number: 0,
         drive: Some(DRIVE.into()),
         for_quorum: true,
         membership_epoch: 1,
@@ -107,9 +107,7 @@ async fn corrupt_requests_do_not_panic() {
     let identity = Identity {
         deployment: DeploymentId::from_bytes([1; 16]),
         drive: DriveId::from_bytes(DRIVE),
-        pool: 0,
-        set: 0,
-        drive_index: 0,
+        number: 0,
     };
     let service = NodeService {
         server: RpcServer::new(NODE_2),
@@ -124,7 +122,7 @@ async fn corrupt_requests_do_not_panic() {
         for offset in 0..encoded.len() {
             service
                 .server
-                .attach_drive((0, 0, 0), Arc::new(MemoryDrive::new(identity.clone(), 0)));
+                .attach_drive(0, Arc::new(MemoryDrive::new(identity.clone(), 0)));
             for mask in 0..=u8::MAX {
                 let mut bytes = encoded.clone();
                 bytes[offset] ^= mask;

@@ -441,9 +441,8 @@ pub(super) const ROUTES: &[Route] = routes! {
     }
 
     "Layout" {
-        /// Describes the drives and moves of one pool, or of all pools in use.
-        GET "layout/status" ["ServerInfo Decommission"] "pool=integer",
-            Empty => Vec<layout::LayoutStatus>;
+        /// Describes the drives and the progress of moves.
+        GET "layout/status" ["ServerInfo Decommission"], Empty => layout::LayoutStatus;
         /// Registers spare or witness drives, and their nodes. Only for root.
         POST "layout/add" [], layout::LayoutAddition => Empty;
         /// Returns the effect of a change without making it.
@@ -451,36 +450,32 @@ pub(super) const ROUTES: &[Route] = routes! {
         /// Plans a change and starts its moves. Needs `force` if it lowers fault tolerance.
         POST "layout/apply" ["Decommission"] "force=boolean",
             layout::LayoutEdits => layout::LayoutPlan;
-        /// Drops the remaining moves.
-        POST "layout/cancel" ["Decommission"] "pool=integer", Empty => Empty;
+        /// Drops the remaining moves, or reverses a change of width.
+        POST "layout/cancel" ["Decommission"], Empty => Empty;
         /// Removes unused drives permanently. With `force`, which only root may set, it removes
         /// offline drives that still hold data.
         POST "layout/remove" ["Decommission"] "force=boolean", layout::LayoutRemoval => Empty;
-        /// Describes the parity of the stored objects in each pool in use.
-        GET "parity/status" ["ServerInfo ConfigUpdate"], Empty => Vec<parity::ParityStatus>;
+        /// Describes the parity of the stored objects.
+        GET "parity/status" ["ServerInfo ConfigUpdate"], Empty => parity::ParityStatus;
         /// Starts to give all stored objects the configured parity. Needs `force` to lower it.
         POST "parity/apply" ["ConfigUpdate"] "force=boolean dry-run=boolean",
-            Empty => Vec<parity::ParityPlan>;
+            Empty => parity::ParityPlan;
     }
 
-    "Pools" {
-        /// Describes all pools.
+    "Decommission and rebalance" {
+        /// Describes all drive groups as pools.
         GET "pools/list" ["ServerInfo Decommission"], Empty => Vec<pools::PoolStatus>;
-        /// Describes a pool.
+        /// Describes a drive group.
         GET "pools/status" ["ServerInfo Decommission"] "pool!", Empty => pools::PoolStatus;
-        /// Starts to decommission a pool.
+        /// Drains a drive group, and changes the width if the remaining drives need that.
         POST "pools/decommission" ["Decommission"] "pool!", Empty => Empty;
-        /// Cancels a decommission.
+        /// Returns a draining or drained group to service.
         POST "pools/cancel" ["Decommission"] "pool!", Empty => Empty;
-        /// Describes what abandoning a lost pool would lose. Only for root.
-        GET "pools/abandon" [] "pool!", Empty => pools::AbandonPreview;
-        /// Permanently gives up a lost pool and its objects. Only for root.
-        POST "pools/abandon" [] "pool!", Empty => Empty;
-        /// Starts or resumes rebalancing.
+        /// Applies a layout plan without edits.
         POST "rebalance/start" ["Rebalance"], Empty => pools::RebalanceStarted;
         /// Returns the progress of rebalancing.
         GET "rebalance/status" ["Rebalance"], Empty => pools::RebalanceStatus;
-        /// Pauses rebalancing.
+        /// Drops the remaining moves. Fails during a drain or a change of width.
         POST "rebalance/stop" ["Rebalance"], Empty => Empty;
     }
 

@@ -16,8 +16,8 @@ use membership::NodeDriveStatus;
 use proto::admin::FactsRequest;
 use s3_types::S3Error;
 use server_host::certs::trust::client_config;
-use server_node::drives::pool_view::PoolView;
-use server_node::drives::sharing::{Position, shared_disks, shared_metadata_disks, space_shares};
+use server_node::drives::layout_view::LayoutView;
+use server_node::drives::sharing::{shared_disks, shared_metadata_disks, space_shares};
 use server_node::fault_tolerance;
 use server_node::reloadable::effective_config;
 use tokio::task::spawn_blocking;
@@ -134,20 +134,21 @@ impl ClusterAdmin {
         );
         let state = node.cluster_state.view();
         let reports = node.drive_reports();
-        let pools = node.pool_views();
+        let view = node.layout_view();
         let drained = state.rollouts.drained.iter();
+        let spares = state
+            .layout
+            .present_drives()
+            .filter(|(_, entry)| entry.role == layout::DriveRole::Spare)
+            .filter_map(|(drive, _)| node.topology.drive(drive));
         let mut facts = Facts {
             now_s: node.cluster_state.now().as_secs(),
             is_cluster: node.admin_client.is_some(),
-            drives: self.drive_facts(&pools, &reports),
-            shared_disks: shared_disks(&pools, &reports),
-            shared_metadata_disks: shared_metadata_disks(&pools, &reports),
-            parities: pools
-                .iter()
-                .filter(|pool| node.store.is_pool_in_use(pool.number))
-                .map(|pool| (pool.number, pool.classes.standard.parity()))
-                .collect(),
-            reduced_parities: fault_tolerance::reduced_parities(node),
+            drives: self.drive_facts(&view, &reports),
+            shared_disks: shared_disks(&view.rows, &reports),
+            shared_metadata_disks: shared_metadata_disks(&view.rows, &reports),
+            parity: view.rows.lowest_parity(),
+            reduced_parity: fault_tolerance::reduced_parity(node),
             missing_shards: fault_tolerance::missing_shards(node),
             layout_warning: fault_tolerance::layout_warning(node),
             public_buckets: public_buckets.ok().flatten(),
@@ -166,21 +167,10 @@ impl ClusterAdmin {
                     .limits()
                     .get(Limit::TenantStateSize)
                     .max(1),
+            unreported_nodes: self.unreported_nodes(&state).into_iter().collect(),
+            spare_drives: spares.map(|handle| self.drive_name(handle)).collect(),
             ..Facts::default()
         };
-        let layouts = state.layouts.iter();
-        for (pool, layout) in layouts.filter(|(pool, _)| node.store.is_pool_in_use(**pool)) {
-            facts
-                .unreported_nodes
-                .extend(self.unreported_nodes(layout, &state));
-            let spares = layout
-                .present_drives()
-                .filter(|(_, entry)| entry.role == layout::DriveRole::Spare);
-            let spares = spares.filter_map(|(drive, _)| node.topology.drive(*pool, drive));
-            facts
-                .spare_drives
-                .extend(spares.map(|handle| self.drive_name(handle)));
-        }
         let mut live = self.live_nodes();
         for (id, address) in self.addresses() {
             if let Some(Ok(reported)) = responses.remove(&address) {
@@ -206,24 +196,21 @@ impl ClusterAdmin {
 
     fn drive_facts(
         &self,
-        pools: &[PoolView],
+        view: &LayoutView,
         reports: &[NodeDriveStatus],
-    ) -> BTreeMap<Position, DriveFacts> {
+    ) -> BTreeMap<u16, DriveFacts> {
         let shares = space_shares(reports);
         let live = self.live_nodes();
-        let handles = pools.iter().flat_map(PoolView::undrained_drives);
-        handles
+        view.undrained_drives()
             .filter(|(_, handle)| live.contains_key(&handle.node()))
-            .map(|(_, handle)| {
-                let identity = handle.identity();
-                let position = (identity.pool, identity.set, identity.drive_index);
-                let share = shares.get(&position).copied().unwrap_or_default();
+            .map(|(number, handle)| {
+                let share = shares.get(&number).copied().unwrap_or_default();
                 let facts = DriveFacts {
                     name: self.drive_name(handle),
                     status: handle.status(),
                     used_percent: used_percent(share.total, share.free),
                 };
-                (position, facts)
+                (number, facts)
             })
             .collect()
     }

@@ -212,10 +212,8 @@ pub(super) async fn records_by_drive(
         .get(bucket)
         .ok_or(ErrorCode::NoSuchBucket)?;
     let found = admin.node.store.inspect(bucket.id(), key).await;
-    let found =
-        found.map_err(|error| S3Error::new(ErrorCode::ServiceUnavailable, error.to_string()))?;
     let with_name = |DriveInspection { drive, records }| {
-        let handle = admin.node.topology.drive(drive.0, drive.1)?;
+        let handle = admin.node.topology.drive(drive)?;
         Some((admin.drive_name(handle), records))
     };
     Ok(found.into_iter().filter_map(with_name).collect())

@@ -10,7 +10,7 @@ use auth::Action;
 use drive::{Drive, Status};
 use s3_types::S3Error;
 use server_node::drives::drive_handle::DriveHandle;
-use server_node::drives::pool_view::PoolView;
+use server_node::drives::layout_view::LayoutView;
 use server_node::drives::sharing::{drives_per_disk, space_shares};
 use server_node::fault_tolerance;
 use server_telemetry::health::SetHealth;
@@ -62,9 +62,8 @@ impl ClusterAdmin {
         let reports = node.drive_reports();
         let space = space_shares(&reports);
         let describe_drive = |handle: &DriveHandle, holds_data: bool| {
-            let at = handle.identity();
             let state = state_name(&handle.status());
-            let space = space.get(&(at.pool, at.set, at.drive_index)).copied();
+            let space = space.get(&handle.number()).copied();
             let space = space.filter(|_| state != "offline").unwrap_or_default();
             MapDrive {
                 id: self.drive_name(handle),
@@ -78,41 +77,36 @@ impl ClusterAdmin {
                 holds_object: None,
             }
         };
-        let pools = node.pool_views();
-        let mut map = FaultMap {
+        let (state, view) = (node.cluster_state.view(), node.layout_view());
+        let mut measured = BTreeMap::new();
+        let mut sets = BTreeMap::<u16, Vec<MapDrive>>::new();
+        for (number, handle) in view.drives() {
+            let drive = describe_drive(handle, view.rows.holds_data(number));
+            measured.extend((drive.total_bytes > 0).then(|| (number, drive.clone())));
+            let (set, _) = state.layout.address_of(number);
+            sets.entry(set).or_default().push(drive);
+        }
+        let sets = sets.into_iter().map(|(set, drives)| {
+            let tolerance = by_set.get(&set);
+            MapSet {
+                set,
+                data: view.classes.standard.data(),
+                parity: view.classes.standard.parity(),
+                in_use: tolerance.is_some(),
+                read: tolerance.and_then(|tolerance| tolerance.read),
+                write: tolerance.and_then(|tolerance| tolerance.write),
+                drives,
+            }
+        });
+        FaultMap {
             tolerance,
             nodes,
-            drives_per_disk: drives_per_disk(&pools, &reports),
+            drives_per_disk: drives_per_disk(&view.rows, &reports),
+            usable_bytes: usable_bytes(&view, |at| Some(measured.get(&at)?.total_bytes)),
+            usable_free_bytes: usable_bytes(&view, |at| Some(measured.get(&at)?.free_bytes)),
+            sets: sets.collect(),
             ..FaultMap::default()
-        };
-        for pool in &pools {
-            let in_use = node.store.is_pool_in_use(pool.number);
-            let mut drives = BTreeMap::new();
-            let mut sets = BTreeMap::<u16, Vec<MapDrive>>::new();
-            for (number, handle) in pool.drives() {
-                let drive = describe_drive(handle, pool.rows.holds_data(number));
-                drives.extend((drive.total_bytes > 0).then(|| (number, drive.clone())));
-                sets.entry(handle.identity().set).or_default().push(drive);
-            }
-            if in_use {
-                map.usable_bytes += usable_bytes(pool, |at| Some(drives.get(&at)?.total_bytes));
-                map.usable_free_bytes += usable_bytes(pool, |at| Some(drives.get(&at)?.free_bytes));
-            }
-            for (set, drives) in sets {
-                let tolerance = by_set.get(&(pool.number, set));
-                map.sets.push(MapSet {
-                    pool: pool.number,
-                    set,
-                    data: pool.classes.standard.data(),
-                    parity: pool.classes.standard.parity(),
-                    in_use: in_use && tolerance.is_some(),
-                    read: tolerance.and_then(|tolerance| tolerance.read),
-                    write: tolerance.and_then(|tolerance| tolerance.write),
-                    drives,
-                });
-            }
         }
-        map
     }
 
     fn map_nodes(&self, failures: &AssumedFailures) -> Vec<MapNode> {
@@ -134,11 +128,11 @@ impl ClusterAdmin {
 }
 
 /// Returns the bytes of objects that fit into the `space` of the online drives.
-fn usable_bytes(pool: &PoolView, space: impl Fn(u16) -> Option<u64>) -> u64 {
-    let geometry = pool.classes.standard;
+fn usable_bytes(view: &LayoutView, space: impl Fn(u16) -> Option<u64>) -> u64 {
+    let geometry = view.classes.standard;
     let (data, width) = (geometry.data() as u64, geometry.drives() as u64);
     // Offline drives add nothing: they may share a file system that is already counted.
-    let rows = pool.rows.space_by_row(space);
+    let rows = view.rows.space_by_row(space);
     rows.map(|(bytes, online)| bytes * data / width * online as u64)
         .sum()
 }

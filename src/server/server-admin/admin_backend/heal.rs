@@ -16,7 +16,7 @@ use s3_types::{ErrorCode, S3Error};
 use server_node::cluster::ServingStatus;
 
 use super::ClusterAdmin;
-use super::info::{drive_info, parity};
+use super::info::drive_info;
 use super::status::{Drive, DriveState, Node};
 use crate::node_admin::from_document;
 
@@ -91,7 +91,7 @@ async fn send_to_job(
 }
 
 /// Returns how many lost or undecidable versions the last heal scans found.
-fn count_damaged(admin: &ClusterAdmin) -> u64 {
+pub(super) fn count_damaged(admin: &ClusterAdmin) -> u64 {
     let mut peers = admin.live_nodes();
     peers.remove(&admin.node.topology.node_id);
     peers
@@ -137,7 +137,7 @@ pub(super) async fn background_status(
     let offline = nodes.iter().filter(|node| node.status.is_none());
     let offline_nodes = offline.map(|node| node.address.clone()).collect();
     let host_metrics = admin.host_metrics().await;
-    let mut sets: BTreeMap<(usize, usize), Vec<DriveInfo>> = BTreeMap::new();
+    let mut sets: BTreeMap<usize, Vec<DriveInfo>> = BTreeMap::new();
     let counts = host_metrics
         .values()
         .flatten()
@@ -162,19 +162,20 @@ pub(super) async fn background_status(
                     items_failed: damaged,
                 });
             }
-            sets.entry((drive.position.0, drive.position.1))
-                .or_default()
-                .push(entry);
+            sets.entry(drive.set).or_default().push(entry);
         }
     }
-    let sets = sets.into_iter().map(|((pool, set), disks)| SetHealStatus {
-        id: format!("{pool}-{set}"),
-        pool_index: pool,
+    let sets = sets.into_iter().map(|(set, disks)| SetHealStatus {
+        id: format!("0-{set}"),
+        pool_index: 0,
         set_index: set,
         disks,
     });
-    let (standard, reduced) = parity(&admin.pools());
-    let parities = [("STANDARD", standard), ("REDUCED_REDUNDANCY", reduced)];
+    let classes = admin.node.store.classes();
+    let parities = [
+        ("STANDARD", classes.standard.parity()),
+        ("REDUCED_REDUNDANCY", classes.reduced.parity()),
+    ];
     json_response(&BackgroundHealStatus {
         offline_nodes,
         damaged_versions: damaged,
@@ -190,9 +191,8 @@ pub(super) async fn background_status(
 /// `mc admin heal` shows a drive's used space, relative to its set, as the progress. The real
 /// figure includes preallocated and foreign files, so an empty drive could look complete.
 fn rebuilt_bytes(drive: &Drive, nodes: &[Node], scanned: u64, total: u64) -> u64 {
-    let set = |drive: &Drive| (drive.position.0, drive.position.1);
     let peers = nodes.iter().flat_map(|node| &node.drives);
-    let peers = peers.filter(|peer| set(peer) == set(drive) && peer.state == DriveState::Healthy);
+    let peers = peers.filter(|peer| peer.set == drive.set && peer.state == DriveState::Healthy);
     let used = |drive: &Drive| drive.space.map(|(size, free)| size.saturating_sub(free));
     let percent = (scanned.saturating_mul(100) / total.max(1)).min(99);
     let estimate = peers.filter_map(used).min().unwrap_or(0) / 100 * percent;

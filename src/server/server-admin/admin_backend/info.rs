@@ -13,6 +13,7 @@ use admin_types::info::{
     StatusById, StorageInfo,
 };
 use cluster_state::State;
+use placement::StorageClasses;
 use s3_types::{ErrorCode, S3Error};
 use server_node::bucket_usage::UsageSnapshot;
 use server_node::drives::sharing::drives_per_disk;
@@ -22,7 +23,7 @@ use types::{BucketUsage, NodeId};
 
 use super::ClusterAdmin;
 use super::advisor::report_for_caller;
-use super::status::{Drive, DriveState, Node, Pool};
+use super::status::{Drive, DriveState, Node};
 
 /// Timeout of the LDAP probe. It is short because server info is needed most when a dependency
 /// hangs.
@@ -42,7 +43,7 @@ pub(super) async fn info(
     let (mut info, (targets, facts)) = tokio::join!(server_info(admin, ctx), targets_and_facts);
     info.fault_tolerance = Some(fault_tolerance::remaining(&admin.node));
     info.drives_per_disk = Some(drives_per_disk(
-        &admin.node.pool_views(),
+        &admin.node.layout_view().rows,
         &admin.node.drive_reports(),
     ));
     info.advisor = Some(report_for_caller(facts, &info.services.ldap, ctx));
@@ -68,7 +69,6 @@ fn add_event_targets(info: &mut ServerInfo, targets: Vec<TargetStatus>) {
 
 /// Builds the part of the server info that the health report also includes.
 pub(super) async fn server_info(admin: &ClusterAdmin, ctx: &AdminContext) -> ServerInfo {
-    let pools = admin.pools();
     let nodes = admin.nodes();
     let addresses = admin.addresses();
     let snapshot = admin.usage().await;
@@ -76,7 +76,7 @@ pub(super) async fn server_info(admin: &ClusterAdmin, ctx: &AdminContext) -> Ser
     let count = |count| Count { count };
     let drives = || nodes.iter().flat_map(|node| &node.drives);
     let online_disks = drives().filter(|drive| is_online(drive)).count();
-    let (standard_parity, reduced_parity) = parity(&pools);
+    let layout = backend(&nodes, admin);
     ServerInfo {
         mode: "online".to_owned(),
         deployment_id: ctx.state.deployment.clone(),
@@ -90,16 +90,16 @@ pub(super) async fn server_info(admin: &ClusterAdmin, ctx: &AdminContext) -> Ser
             backend_type: "Erasure".to_owned(),
             online_disks,
             offline_disks: drives().count() - online_disks,
-            standard_parity,
-            reduced_parity,
-            total_sets: pools.iter().map(|pool| pool.sets).collect(),
-            total_drives_per_set: pools.iter().map(|pool| pool.drives).collect(),
+            standard_parity: layout.standard_parity,
+            reduced_parity: layout.reduced_parity,
+            total_sets: layout.total_sets,
+            total_drives_per_set: layout.drives_per_set,
         },
         servers: nodes
             .iter()
             .map(|node| node_info(node, &addresses))
             .collect(),
-        pools: capacity_by_set(drives()),
+        pools: [(0, capacity_by_set(drives()))].into(),
         ..ServerInfo::default()
     }
 }
@@ -156,8 +156,6 @@ fn node_info(node: &Node, addresses: &BTreeMap<NodeId, String>) -> NodeInfo {
             certificate_expiry: expiry.map(|secs| format_time(secs.saturating_mul(1000))),
         }
     });
-    let pools = node.drives.iter().map(|drive| drive.position.0 + 1);
-    let pool_numbers: BTreeSet<usize> = pools.collect();
     let state = match &node.status {
         Some(status) if status.ready => "online",
         Some(_) => "initializing",
@@ -168,8 +166,8 @@ fn node_info(node: &Node, addresses: &BTreeMap<NodeId, String>) -> NodeInfo {
         endpoint: node.address.clone(),
         report,
         drives: node.drives.iter().map(drive_info).collect(),
-        pool_number: pool_numbers.first().copied().unwrap_or(0),
-        pool_numbers,
+        pool_number: 1,
+        pool_numbers: BTreeSet::from([1]),
     }
 }
 
@@ -188,9 +186,9 @@ pub(super) fn drive_info(drive: &Drive) -> DriveInfo {
         path: drive.path.clone(),
         uuid: drive.id.clone(),
         state: state.to_owned(),
-        pool_index: drive.position.0,
-        set_index: drive.position.1,
-        disk_index: drive.position.2,
+        pool_index: 0,
+        set_index: drive.set,
+        disk_index: drive.index,
         shared_by: drive.shared_by,
         totalspace: drive.space.map(|(total, _)| total),
         usedspace: drive.space.map(|(total, free)| total.saturating_sub(free)),
@@ -200,21 +198,18 @@ pub(super) fn drive_info(drive: &Drive) -> DriveInfo {
     }
 }
 
-/// Returns the raw capacity and usage of each erasure set, by pool.
-fn capacity_by_set<'a>(
-    drives: impl Iterator<Item = &'a Drive>,
-) -> BTreeMap<usize, BTreeMap<usize, SetCapacity>> {
-    let mut pools: BTreeMap<usize, BTreeMap<usize, SetCapacity>> = BTreeMap::new();
+/// Returns the raw capacity and usage of each erasure set.
+fn capacity_by_set<'a>(drives: impl Iterator<Item = &'a Drive>) -> BTreeMap<usize, SetCapacity> {
+    let mut sets: BTreeMap<usize, SetCapacity> = BTreeMap::new();
     for drive in drives {
-        let (pool, id, _) = drive.position;
-        let set = pools.entry(pool).or_default().entry(id).or_default();
+        let set = sets.entry(drive.set).or_default();
         let (total, free) = drive.space.unwrap_or_default();
-        set.id = id;
+        set.id = drive.set;
         set.raw_capacity += total;
         set.raw_usage += total.saturating_sub(free);
         set.heal_disks += u64::from(drive.state == DriveState::Healing);
     }
-    pools
+    sets
 }
 
 /// Returns the status of every drive.
@@ -226,12 +221,12 @@ pub(super) fn storage_info(
     let drives = nodes.iter().flat_map(|node| &node.drives);
     json_response(&StorageInfo {
         disks: drives.map(drive_info).collect(),
-        backend: backend(&nodes, &admin.pools()),
+        backend: backend(&nodes, admin),
     })
 }
 
 /// Describes the erasure coding layout, for storage info and account info.
-pub(super) fn backend(nodes: &[Node], pools: &[Pool]) -> ErasureLayout {
+fn backend(nodes: &[Node], admin: &ClusterAdmin) -> ErasureLayout {
     let count = |online: bool| {
         let is_counted = |drive: &&Drive| is_online(drive) == online;
         let drives = |node: &Node| node.drives.iter().filter(is_counted).count();
@@ -240,30 +235,21 @@ pub(super) fn backend(nodes: &[Node], pools: &[Pool]) -> ErasureLayout {
             .map(|node| (node.address.clone(), drives(node)))
             .collect()
     };
-    let all = |number: fn(&Pool) -> usize| pools.iter().map(number).collect();
-    let (standard_parity, reduced_parity) = parity(pools);
+    let StorageClasses { standard, reduced } = admin.node.store.classes();
+    let drives = nodes.iter().flat_map(|node| &node.drives);
     ErasureLayout {
         kind: 2,
         online_disks: count(true),
         offline_disks: count(false),
-        standard_data: all(|pool| pool.standard.data()),
-        standard_parities: all(|pool| pool.standard.parity()),
-        standard_parity,
-        reduced_data: all(|pool| pool.reduced.data()),
-        reduced_parities: all(|pool| pool.reduced.parity()),
-        reduced_parity,
-        total_sets: all(|pool| pool.sets),
-        drives_per_set: all(|pool| pool.drives),
+        standard_data: vec![standard.data()],
+        standard_parities: vec![standard.parity()],
+        standard_parity: standard.parity(),
+        reduced_data: vec![reduced.data()],
+        reduced_parities: vec![reduced.parity()],
+        reduced_parity: reduced.parity(),
+        total_sets: vec![drives.map(|drive| drive.set + 1).max().unwrap_or(0)],
+        drives_per_set: vec![standard.drives()],
     }
-}
-
-/// Returns the lowest `STANDARD` and `REDUCED_REDUNDANCY` parity of all pools.
-pub(super) fn parity(pools: &[Pool]) -> (usize, usize) {
-    let least = |parity: fn(&Pool) -> usize| pools.iter().map(parity).min().unwrap_or(0);
-    (
-        least(|pool| pool.standard.parity()),
-        least(|pool| pool.reduced.parity()),
-    )
 }
 
 /// Sums the usage of the buckets that still exist.
@@ -350,6 +336,6 @@ pub(super) async fn account_info(
     ctx: &AdminContext,
 ) -> Result<AdminResponse, S3Error> {
     let usage = admin.usage().await.unwrap_or_default().buckets();
-    let layout = backend(&admin.nodes(), &admin.pools());
+    let layout = backend(&admin.nodes(), admin);
     json_response(&describe_account(&usage, layout, ctx).await?)
 }

@@ -1,4 +1,4 @@
-//! `admin layout`: adds, drains and removes the drives of a pool.
+//! `admin layout`: adds, drains and removes drives, and changes the width.
 
 use std::time::Duration;
 
@@ -6,41 +6,35 @@ use admin_api::response::{AdminResponse, empty_response, json_response};
 use admin_api::{AdminContext, LayoutOp, invalid_argument, map_propose_error};
 use admin_types::jobs::JobKind;
 use admin_types::layout::{
-    LayoutAddition, LayoutDrive, LayoutEdits, LayoutPlan, LayoutRemoval, LayoutStatus,
+    LayoutAddition, LayoutDrive, LayoutEdits, LayoutPlan, LayoutRemoval, LayoutStatus, WidthChange,
 };
 use cluster_state::{Command, State};
 use drive::{Drive, Status};
-use layout::{DriveRole, Facts, Layout, LayoutChange, LayoutError, Schedule};
+use layout::{DriveRole, LayoutChange, PreviewError};
+use placement::PlanError;
 use proto::admin::FactsRequest;
 use s3_types::{ErrorCode, S3Error};
 use server_node::cluster::{
     RegistryError, add_endpoints, is_safe_to_unplug, pinned_drives, remove_drives,
 };
-use server_node::fault_tolerance::reduced_parities;
+use server_node::fault_tolerance::{nodes_without_raft_log, reduced_parity};
 use server_node::layout_facts::{measure, observe};
+use server_node::layout_planning::{PlanningError, run_planner};
 use server_node::node_facts::NodeFacts;
 use server_node::reprotection::is_in_maintenance;
-use tokio::task::spawn_blocking;
 use types::NodeId;
 
 use super::ClusterAdmin;
+use super::heal::count_damaged;
 use crate::layout_admin::{
     Drives, describe_error, describe_plan, drives_needed_by_moves, estimate_seconds_left,
-    is_settled, parse_labels, resolve_edits, resolve_removal, resolve_targets,
+    is_settled, nodes_needed_to_seal, parse_labels, resolve_edits, resolve_removal,
 };
 use crate::node_admin::from_document;
+use crate::width_admin::{WidthPlanner, fits_rows};
 
 /// Time limit for the report of the Raft leader.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
-
-/// A pool in use, at the time of a request.
-struct PoolSnapshot<'a> {
-    number: u16,
-    layout: &'a Layout,
-    /// Without sizes.
-    facts: Facts,
-    drives: Drives,
-}
 
 pub(super) async fn handle(
     op: LayoutOp,
@@ -49,61 +43,90 @@ pub(super) async fn handle(
 ) -> Result<AdminResponse, S3Error> {
     let node = &admin.node;
     match op {
-        LayoutOp::Status(number) => {
-            let mut statuses = Vec::new();
-            for pool in list_pools(number, admin, &ctx.state)? {
-                statuses.push(describe_status(pool, admin, ctx).await);
-            }
-            json_response(&statuses)
-        }
+        LayoutOp::Status => json_response(&describe_status(admin, ctx).await),
         LayoutOp::Add => {
             let request: LayoutAddition = ctx.json_body()?;
-            let pool = select_pool(request.pool, None, admin, &ctx.state)?.number;
             let labels = parse_labels(&request.zone, &request.rack).map_err(invalid_argument)?;
             let role = if request.witness {
                 DriveRole::Witness
             } else {
                 DriveRole::Spare
             };
-            add_endpoints(node, pool, &request.endpoints, labels, role)
-                .await
-                .map_err(map_registry_error)?;
-            tracing::info!(pool, endpoints = ?request.endpoints, "registered drives");
+            // A single node restarts when it gains peers.
+            if node.admin_client.is_none()
+                && request.endpoints.iter().any(|drive| drive.contains("://"))
+            {
+                let checked = admin.updater.check_installed().await;
+                checked.map_err(|reason| S3Error::new(ErrorCode::OperationAborted, reason))?;
+            }
+            add_endpoints(
+                node,
+                &request.endpoints,
+                labels,
+                role,
+                request.address.as_deref(),
+            )
+            .await
+            .map_err(map_registry_error)?;
+            tracing::info!(endpoints = ?request.endpoints, "registered drives");
             Ok(empty_response())
         }
         LayoutOp::Plan => json_response(&compute_plan(admin, ctx).await?.0),
         LayoutOp::Apply { force } => {
-            let (plan, schedule) = compute_plan(admin, ctx).await?;
+            let (plan, change) = compute_plan(admin, ctx).await?;
             if plan.lowers_tolerance && !force {
-                return Err(invalid_argument(
-                    "this plan lowers fault tolerance; review it with `sarsen admin layout plan`, \
-                     and confirm it with --force",
-                ));
+                return Err(map_planning_error(PlanningError::LowersTolerance));
             }
-            let (pool, change) = (plan.pool, LayoutChange::Schedule(schedule));
-            ctx.propose(Command::Layout { pool, change }).await?;
-            tracing::info!(pool, moves = plan.moves, force, "applied a layout plan");
+            ctx.propose(Command::Layout(change)).await?;
+            tracing::info!(
+                moves = plan.moves,
+                width = plan.after.width,
+                force,
+                "applied a layout plan"
+            );
             json_response(&plan)
         }
-        LayoutOp::Cancel(number) => {
-            let pool = select_pool(number, None, admin, &ctx.state)?.number;
-            let change = LayoutChange::Cancel;
-            ctx.propose(Command::Layout { pool, change }).await?;
-            tracing::info!(pool, "cancelled the layout plan");
+        LayoutOp::Cancel => {
+            cancel_plan(admin, ctx).await?;
+            tracing::info!("cancelled the layout plan");
             Ok(empty_response())
         }
         LayoutOp::Remove { force } => {
-            let LayoutRemoval { pool, targets } = ctx.json_body()?;
-            let pool = select_pool(pool, targets.first(), admin, &ctx.state)?;
-            let drives =
-                resolve_removal(&targets, force, &pool.drives).map_err(invalid_argument)?;
-            remove_drives(node, pool.number, &drives, force)
+            let LayoutRemoval { targets } = ctx.json_body()?;
+            let drives = resolve_removal(&targets, force, &describe_drives(admin, &ctx.state))
+                .map_err(invalid_argument)?;
+            remove_drives(node, &drives, force)
                 .await
                 .map_err(map_registry_error)?;
-            tracing::info!(pool = pool.number, ?targets, force, "removed drives");
+            tracing::info!(?targets, force, "removed drives");
             Ok(empty_response())
         }
     }
+}
+
+/// Cancels the running plan, unless it is a change of width whose data no longer fits the old rows.
+pub(super) async fn cancel_plan(admin: &ClusterAdmin, ctx: &AdminContext) -> Result<(), S3Error> {
+    let (node, layout) = (&admin.node, &ctx.state.layout);
+    let would_relocate = layout
+        .previous
+        .as_ref()
+        .is_some_and(|previous| previous.is_started && !previous.is_cancelled);
+    // A cancellation must stay possible while the drives cannot be measured.
+    if let Some(previous) = layout.previous_layout().filter(|_| would_relocate)
+        && let Ok(facts) = measure(node, layout, observe(node, layout)).await
+        && !fits_rows(
+            &previous,
+            previous.classes(node.store.parity()).standard,
+            &facts,
+            node.newest_usage().await.total_bytes(),
+        )
+    {
+        return Err(invalid_argument(
+            "the objects no longer fit at the previous width; let the change finish, or delete objects",
+        ));
+    }
+    ctx.propose(Command::Layout(LayoutChange::Cancel)).await?;
+    Ok(())
 }
 
 fn map_registry_error(error: RegistryError) -> S3Error {
@@ -114,55 +137,26 @@ fn map_registry_error(error: RegistryError) -> S3Error {
     }
 }
 
-/// Returns the pool with the given number, or all pools in use.
-fn list_pools<'a>(
-    only: Option<u16>,
-    admin: &ClusterAdmin,
-    state: &'a State,
-) -> Result<Vec<PoolSnapshot<'a>>, S3Error> {
-    let is_selected = |pool| {
-        only.map_or_else(
-            || admin.node.store.is_pool_in_use(pool),
-            |only| only == pool,
-        )
-    };
-    let selected = state.layouts.iter().filter(|(pool, _)| is_selected(**pool));
-    let pools = Vec::from_iter(selected.filter_map(|(&number, layout)| {
-        let facts = observe(&admin.node, number, layout)?;
-        let drives = describe_drives(number, layout, &facts, admin);
-        Some(PoolSnapshot {
-            number,
-            layout,
-            facts,
-            drives,
-        })
-    }));
-    if pools.is_empty() {
-        return Err(invalid_argument("There is no such pool."));
+pub(super) fn map_planning_error(error: PlanningError) -> S3Error {
+    match error {
+        PlanningError::Preview(_) | PlanningError::LowersTolerance => {
+            invalid_argument(error.to_string())
+        }
+        PlanningError::Usage(_) => S3Error::new(ErrorCode::ServiceUnavailable, error.to_string()),
+        PlanningError::Propose(error) => map_propose_error(&error),
+        PlanningError::Interrupted(_) => ErrorCode::InternalError.into(),
     }
-    Ok(pools)
 }
 
-/// Returns the pool with the given number, the only one in use, or the only one with `target`.
-fn select_pool<'a>(
-    number: Option<u16>,
-    target: Option<&String>,
-    admin: &ClusterAdmin,
-    state: &'a State,
-) -> Result<PoolSnapshot<'a>, S3Error> {
-    let mut pools = list_pools(number, admin, state)?;
-    if pools.len() > 1 {
-        pools.retain(|pool| resolve_targets(target, &pool.drives).is_ok());
+pub(super) fn describe_drives(admin: &ClusterAdmin, state: &State) -> Drives {
+    let (topology, layout) = (&admin.node.topology, &state.layout);
+    let mut counts = layout.position_counts();
+    if let Some(previous) = layout.previous_layout() {
+        for (count, more) in counts.iter_mut().zip(previous.position_counts()) {
+            *count += more;
+        }
     }
-    pools
-        .pop()
-        .filter(|_| pools.is_empty())
-        .ok_or_else(|| invalid_argument("several pools are in use; choose one with --pool"))
-}
-
-fn describe_drives(pool: u16, layout: &Layout, facts: &Facts, admin: &ClusterAdmin) -> Drives {
-    let topology = &admin.node.topology;
-    let measured = facts.drives.iter().zip(layout.position_counts());
+    let measured = observe(&admin.node, layout).drives.into_iter().zip(counts);
     let mut drives = Drives::new();
     for ((number, entry), (observed, positions)) in (0..).zip(&layout.drives).zip(measured) {
         let role = match entry.role {
@@ -173,7 +167,7 @@ fn describe_drives(pool: u16, layout: &Layout, facts: &Facts, admin: &ClusterAdm
             DriveRole::Draining => "draining",
             DriveRole::Removed => continue,
         };
-        let handle = topology.drive(pool, number);
+        let handle = topology.drive(number);
         let drive = LayoutDrive {
             endpoint: handle.map_or_else(String::new, |handle| topology.endpoint(handle)),
             node: admin.address(NodeId::new(entry.node)),
@@ -184,7 +178,7 @@ fn describe_drives(pool: u16, layout: &Layout, facts: &Facts, admin: &ClusterAdm
             online: observed.offline_for.is_none(),
             positions,
             released_slots: 0,
-            safe_to_unplug: positions == 0 && is_safe_to_unplug(&admin.node, pool, number),
+            safe_to_unplug: positions == 0 && is_safe_to_unplug(&admin.node, number),
         };
         drives.insert(number, drive);
     }
@@ -200,102 +194,160 @@ fn describe_drives(pool: u16, layout: &Layout, facts: &Facts, admin: &ClusterAdm
 async fn compute_plan(
     admin: &ClusterAdmin,
     ctx: &AdminContext,
-) -> Result<(LayoutPlan, Schedule), S3Error> {
+) -> Result<(LayoutPlan, LayoutChange), S3Error> {
     let request: LayoutEdits = ctx.json_body()?;
-    let mut targets = request
-        .drain
-        .iter()
-        .chain(&request.undrain)
-        .chain(request.labels.keys());
-    let PoolSnapshot {
-        number,
-        layout,
-        facts,
-        drives,
-    } = select_pool(request.pool, targets.next(), admin, &ctx.state)?;
-    if !layout.is_confirmed(ctx.state.generation) {
-        return Err(invalid_argument(LayoutError::Unconfirmed.to_string()));
-    }
-    let edits = resolve_edits(&request, layout, &drives).map_err(invalid_argument)?;
-    let facts = measure(&admin.node, number, layout, facts)
-        .await
-        .map_err(|error| S3Error::new(ErrorCode::ServiceUnavailable, error.to_string()))?;
-    let reduced_parity = reduced_parities(&admin.node).remove(&number);
-    let layout = layout.clone();
-    let planning = spawn_blocking(move || match layout.preview(&edits, &facts) {
-        Ok(preview) => Ok((
-            describe_plan(number, &preview, &facts, &drives, reduced_parity),
-            preview.schedule,
-        )),
-        Err(error) => Err(invalid_argument(describe_error(error, &layout, &drives))),
+    let drives = describe_drives(admin, &ctx.state);
+    let edits = resolve_edits(&request, &ctx.state.layout, &drives).map_err(invalid_argument)?;
+    let (reduced_parity, configured) = (reduced_parity(&admin.node), admin.node.store.parity());
+    let planning = run_planner(&admin.node, &ctx.state, move |layout, facts| {
+        let planner = WidthPlanner {
+            layout,
+            facts,
+            edits,
+            configured,
+        };
+        let geometry = planner.resolve(request.width, request.parity)?;
+        let preview = planner.preview(geometry).map_err(|error| {
+            let is_too_wide =
+                geometry.is_none() && error == PreviewError::Plan(PlanError::TooFewDrives);
+            match planner.suggest_narrower().filter(|_| is_too_wide) {
+                Some(width) => format!("{error} with --width {width}"),
+                None => describe_error(error, layout, &drives),
+            }
+        })?;
+        let mut plan = describe_plan(&preview, facts, &drives, reduced_parity);
+        if geometry.is_none() {
+            plan.warnings.extend(planner.suggest_wider(&preview.after));
+        }
+        Ok::<_, String>((plan, preview.change))
     });
-    planning.await.map_err(|_| ErrorCode::InternalError)?
+    planning
+        .await
+        .map_err(map_planning_error)?
+        .map_err(invalid_argument)
 }
 
-async fn describe_status(
-    pool: PoolSnapshot<'_>,
-    admin: &ClusterAdmin,
-    ctx: &AdminContext,
-) -> LayoutStatus {
-    let (layout, state) = (pool.layout, &ctx.state);
-    let pending_moves = layout.pending_moves() as u64;
-    let waiting_for = list_delays(&pool, admin, state);
-    let eta_seconds = estimate_seconds_left(layout.progress, pending_moves, ctx.now.as_millis());
+async fn describe_status(admin: &ClusterAdmin, ctx: &AdminContext) -> LayoutStatus {
+    let repair_blocker = fetch_repair_blocker(admin).await;
     LayoutStatus {
-        pool: pool.number,
+        repair_blocker,
+        ..local_status(admin, ctx)
+    }
+}
+
+/// Returns the status without `repair_blocker`, which needs a request to the Raft leader.
+pub(super) fn local_status(admin: &ClusterAdmin, ctx: &AdminContext) -> LayoutStatus {
+    let (layout, state) = (&ctx.state.layout, &ctx.state);
+    let drives = describe_drives(admin, state);
+    let total_bytes = admin.node.usage.borrow().total_bytes();
+    let mut waiting_for = list_delays(&drives, admin, state);
+    let eta_seconds = estimate_seconds_left(layout, total_bytes, ctx.now.as_millis())
+        .filter(|_| waiting_for.is_empty());
+    if layout
+        .previous
+        .as_ref()
+        .is_some_and(|previous| !previous.remaining.is_empty())
+    {
+        waiting_for.extend(list_unmovable_keys(admin));
+    }
+    let parity = layout.classes(admin.node.store.parity()).standard.parity();
+    LayoutStatus {
         width: layout.width,
-        settled: layout.is_confirmed(state.generation) && is_settled(layout, &pool.drives),
-        pending_moves,
+        parity: u8::try_from(parity).unwrap_or(u8::MAX),
+        width_change: layout.previous.as_ref().map(|previous| WidthChange {
+            previous_width: previous.width,
+            pending_slots: previous.remaining.len() as u64,
+            moved_objects: previous.moved.objects,
+            moved_bytes: previous.moved.bytes,
+            total_bytes,
+            cancelled: previous.is_cancelled,
+        }),
+        settled: layout.is_confirmed(state.generation) && is_settled(layout, &drives),
+        pending_moves: layout.pending_moves() as u64,
         planned_moves: layout.progress.moves,
         planned_bytes: layout.progress.bytes,
-        eta_seconds: eta_seconds.filter(|_| waiting_for.is_empty()),
+        eta_seconds,
         waiting_for,
-        repair_blocker: fetch_repair_blocker(pool.number, admin).await,
-        unreported_nodes: admin.unreported_nodes(layout, state),
-        drives: pool.drives.into_values().collect(),
+        repair_blocker: None,
+        unreported_nodes: admin.unreported_nodes(state),
+        drives: drives.into_values().collect(),
     }
+}
+
+/// Lists what can keep single slots at the previous width.
+fn list_unmovable_keys(admin: &ClusterAdmin) -> Vec<String> {
+    let mut delays = Vec::new();
+    if let uploads @ 1.. = admin.node.usage.borrow().uploads {
+        delays.push(format!("open multipart uploads ({uploads}) keep their slots at the previous width if they began \
+             there; complete or abort them"));
+    }
+    if let damaged @ 1.. = count_damaged(admin) {
+        delays.push(format!(
+            "unreadable object versions ({damaged}) cannot be rewritten; see `sarsen admin damage \
+             list`"
+        ));
+    }
+    delays
 }
 
 /// Returns the result of the Raft leader's last attempt at re-protection, if that failed.
-async fn fetch_repair_blocker(pool: u16, admin: &ClusterAdmin) -> Option<String> {
+async fn fetch_repair_blocker(admin: &ClusterAdmin) -> Option<String> {
     let node = &admin.node;
-    let mut reports = match &node.admin_client {
+    let report = match &node.admin_client {
         Some(client) if !node.cluster_state.is_leader() => {
             let leader = NodeId::new(node.cluster_state.leader()?);
             let response = client
                 .call_with_timeout(leader, FactsRequest {}, REPORT_TIMEOUT)
                 .await;
             let facts: NodeFacts = response.and_then(from_document).ok()?;
-            facts.layouts
+            facts.layout
         }
-        _ => node.layout_reports.lock().clone(),
+        _ => node.layout_report.lock().clone(),
     };
-    reports.remove(&pool)?.repair_blocker
+    report.repair_blocker
 }
 
 /// Lists what moves, drains and re-protection wait for.
-fn list_delays(pool: &PoolSnapshot<'_>, admin: &ClusterAdmin, state: &State) -> Vec<String> {
+fn list_delays(drives: &Drives, admin: &ClusterAdmin, state: &State) -> Vec<String> {
+    let layout = &state.layout;
     let mut delays = Vec::new();
     if admin.node.cluster_state.is_stalled() {
         delays.push("there is no Raft quorum; bring a majority of the nodes back".to_owned());
     }
-    for node in admin.unreported_nodes(pool.layout, state) {
+    for node in admin.unreported_nodes(state) {
         delays.push(format!(
             "node {node} has not reported its layout since the restore; start it"
         ));
     }
-    let pinned = pinned_drives(&admin.node, pool.number);
-    let needed = drives_needed_by_moves(pool.layout);
-    if !needed.is_empty() && state.jobs.controls.paused.contains(&JobKind::Rebalance) {
-        delays.push("the rebalance job is paused; run `sarsen admin jobs resume`".to_owned());
+    for (nodes, work) in [
+        (layout.unprepared_nodes(), "the change of width"),
+        (nodes_needed_to_seal(layout), "the rebuild of lost drives"),
+    ] {
+        for node in nodes {
+            let node = admin.address(NodeId::new(node));
+            delays.push(format!(
+                "{work} needs node {node} to store the layout; start it or, if it is destroyed, \
+                 remove it with --force"
+            ));
+        }
     }
-    for ((number, entry), drive) in pool.layout.present_drives().zip(pool.drives.values()) {
-        let handle = admin.node.topology.drive(pool.number, number);
+    let pinned = pinned_drives(&admin.node);
+    let without_log = nodes_without_raft_log(&admin.node);
+    let needed = drives_needed_by_moves(layout);
+    if !needed.is_empty() && state.jobs.controls.paused.contains(&JobKind::Relocation) {
+        delays.push("the relocation job is paused; run `sarsen admin jobs resume`".to_owned());
+    }
+    for ((number, entry), drive) in layout.present_drives().zip(drives.values()) {
+        let handle = admin.node.topology.drive(number);
         let is_exposed = !drive.online && !drive.lost && drive.positions > 0;
         let condition = match handle.map(|handle| handle.status()) {
             _ if is_exposed && is_in_maintenance(state, entry.node) => {
                 "is offline, and maintenance suspends re-protection; finish the update, restart or \
                  node drain"
+            }
+            _ if drive.lost && !drive.online && without_log.contains(&entry.node) => {
+                "held its node's copy of the cluster state, so that node cannot vote; replace it, or \
+                 remove it with --force and restart the node"
             }
             _ if drive.role == "drained" && !drive.safe_to_unplug => &format!(
                 "holds no objects, but {}",
@@ -318,7 +370,8 @@ fn list_delays(pool: &PoolSnapshot<'_>, admin: &ClusterAdmin, state: &State) -> 
 
 impl ClusterAdmin {
     /// Returns the addresses of the nodes that a restored layout waits for.
-    pub(super) fn unreported_nodes(&self, layout: &Layout, state: &State) -> Vec<String> {
+    pub(super) fn unreported_nodes(&self, state: &State) -> Vec<String> {
+        let layout = &state.layout;
         if layout.is_confirmed(state.generation) {
             return Vec::new();
         }

@@ -257,7 +257,8 @@ mod tests {
 
     fn node(name: &str, state: DriveState) -> Node {
         let drive = Drive {
-            position: (0, 0, 0),
+            set: 0,
+            index: 0,
             endpoint: format!("http://{name}/d"),
             path: "/d".to_owned(),
             id: String::new(),

@@ -4,30 +4,22 @@ use admin_api::response::{AdminResponse, json_response};
 use admin_api::{AdminContext, invalid_argument};
 use admin_types::parity::{ParityPlan, ParityStatus};
 use cluster_state::{Command, JobsChange, ParityChange, State};
-use layout::{Facts, Layout};
+use layout::{Facts, Layout, LayoutError};
 use maintenance::parity_status;
 use s3_types::{ErrorCode, S3Error};
-use server_node::fault_tolerance::reduced_parities;
+use server_node::fault_tolerance::reduced_parity;
 use server_node::layout_facts::{measure, observe};
 use server_node::local_node::LocalNode;
 
-pub(super) fn status(node: &LocalNode, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-    json_response(&list_pools(node, &ctx.state)?)
-}
-
-async fn compute_plans(node: &LocalNode, state: &State) -> Result<Vec<ParityPlan>, S3Error> {
-    let mut plans = Vec::new();
-    for status in list_pools(node, state)? {
-        plans.push(compute_plan(&status, node, state).await?);
-    }
-    Ok(plans)
+pub(super) fn status(node: &LocalNode) -> Result<AdminResponse, S3Error> {
+    json_response(&describe(node))
 }
 
 pub(super) async fn preview(
     node: &LocalNode,
     ctx: &AdminContext,
 ) -> Result<AdminResponse, S3Error> {
-    json_response(&compute_plans(node, &ctx.state).await?)
+    json_response(&compute_plan(node, &ctx.state).await?)
 }
 
 pub(super) async fn apply(
@@ -35,86 +27,61 @@ pub(super) async fn apply(
     node: &LocalNode,
     ctx: &AdminContext,
 ) -> Result<AdminResponse, S3Error> {
-    let plans = compute_plans(node, &ctx.state).await?;
-    if let Some(ParityPlan {
-        pool, extra_bytes, ..
-    }) = plans.iter().find(|plan| !plan.fits)
-    {
+    let plan = compute_plan(node, &ctx.state).await?;
+    let ParityPlan {
+        parity,
+        extra_bytes,
+        ..
+    } = plan;
+    if !plan.fits {
         return Err(invalid_argument(format!(
-            "pool {pool} has no space for {extra_bytes} more bytes of parity; add drives, or \
+            "there is no space for {extra_bytes} more bytes of parity; add drives, or \
              configure a lower parity"
         )));
     }
-    if !force && plans.iter().any(|plan| plan.lowers_parity) {
+    if !force && plan.lowers_parity {
         return Err(invalid_argument(
             "this can lower the parity of stored objects; review the settings with `sarsen admin \
              parity status`, and confirm them with --force",
         ));
     }
-    for &ParityPlan { pool, parity, .. } in &plans {
-        ctx.propose(Command::Jobs(JobsChange::Parity(
-            pool,
-            ParityChange::Apply(parity),
-        )))
-        .await?;
-        tracing::info!(
-            pool,
-            standard = parity.standard,
-            reduced = parity.reduced,
-            force,
-            "started to change the parity of stored objects"
-        );
+    ctx.propose(Command::Jobs(JobsChange::Parity(
+        ctx.state.layout.namespace,
+        ParityChange::Apply(parity),
+    )))
+    .await?;
+    tracing::info!(
+        standard = parity.standard,
+        reduced = parity.reduced,
+        force,
+        "started to change the parity of stored objects"
+    );
+    json_response(&plan)
+}
+
+fn describe(node: &LocalNode) -> ParityStatus {
+    ParityStatus {
+        lowest_stored: reduced_parity(node),
+        ..parity_status(&node.cluster_state, &node.store)
     }
-    json_response(&plans)
 }
 
-fn unavailable(cause: impl ToString) -> S3Error {
-    S3Error::new(ErrorCode::ServiceUnavailable, cause.to_string())
-}
-
-fn missing_pool() -> S3Error {
-    unavailable("this node lacks a pool that is in use; send the request to another node")
-}
-
-fn list_pools(node: &LocalNode, state: &State) -> Result<Vec<ParityStatus>, S3Error> {
-    let lowest = reduced_parities(node);
-    let describe = |pool: &u16| {
-        Ok(ParityStatus {
-            lowest_stored: lowest.get(pool).copied(),
-            ..parity_status(&node.cluster_state, &node.store, *pool).ok_or_else(missing_pool)?
-        })
-    };
-    let pools = state.layouts.keys();
-    pools
-        .filter(|pool| node.store.is_pool_in_use(**pool))
-        .map(describe)
-        .collect()
-}
-
-async fn compute_plan(
-    status: &ParityStatus,
-    node: &LocalNode,
-    state: &State,
-) -> Result<ParityPlan, S3Error> {
-    let pool = status.pool;
-    let layout = state.layouts.get(&pool).ok_or_else(missing_pool)?;
-    let facts = observe(node, pool, layout).ok_or_else(missing_pool)?;
-    let facts = measure(node, pool, layout, facts)
+async fn compute_plan(node: &LocalNode, state: &State) -> Result<ParityPlan, S3Error> {
+    let (layout, status) = (&state.layout, describe(node));
+    if layout.previous.is_some() {
+        return Err(invalid_argument(LayoutError::WidthChanging.to_string()));
+    }
+    let facts = measure(node, layout, observe(node, layout))
         .await
-        .map_err(unavailable)?;
+        .map_err(|error| S3Error::new(ErrorCode::ServiceUnavailable, error.to_string()))?;
     let usage = node.newest_usage().await;
-    // Keys are spread evenly over the slots. Without an assignment, one pool has all of them.
-    let owners = &state.pools.slot_owners;
-    let owned = owners.iter().filter(|owner| **owner == pool).count();
-    let share = |total| scale(total, owned as u64, owners.len() as u64);
     let buckets = usage.buckets();
-    let bytes = share(usage.total_bytes());
+    let bytes = usage.total_bytes();
     let (extra_bytes, fits) = estimate_growth(layout, &facts, bytes);
     Ok(ParityPlan {
-        pool,
         parity: status.configured,
         lowers_parity: status.retained != status.configured,
-        versions: share(buckets.values().map(|bucket| bucket.charged.objects).sum()),
+        versions: buckets.values().map(|bucket| bucket.charged.objects).sum(),
         bytes,
         extra_bytes,
         fits,
@@ -166,7 +133,7 @@ mod tests {
                 shard_bytes: vec![100; 1024],
                 now_ms: 0,
             };
-            estimate_growth(&Layout::new(4, [1; 4]), &facts, 300 << 10)
+            estimate_growth(&Layout::new(4, 1, [1; 4]), &facts, 300 << 10)
         };
         assert_eq!(estimate(2, 150), (200 << 10, true));
         assert_eq!(estimate(2, 149), (200 << 10, false));

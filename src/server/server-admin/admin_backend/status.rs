@@ -1,35 +1,17 @@
-//! The pools, nodes and drives of the deployment, from gossip and the cluster state.
+//! The nodes and drives of the deployment, from gossip and the cluster state.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
+use cluster_state::State;
 use membership::{NodeDriveStatus, NodeStatus};
 use server_node::bucket_usage::UsageSnapshot;
 use server_node::cluster::ServingStatus;
-use server_node::drives::discovery::SetLayout;
 use server_node::drives::drive_handle::DriveHandle;
-use server_node::drives::sharing::{Position, SpaceShare, space_shares};
+use server_node::drives::sharing::{SpaceShare, space_shares};
 use server_node::drives::status::drive_report;
-use types::{Geometry, NodeId};
+use types::NodeId;
 
 use super::ClusterAdmin;
-
-/// The layout of a pool.
-#[derive(Debug, Clone)]
-pub(super) struct Pool {
-    /// The pool number.
-    pub(super) number: u16,
-    /// The command-line arguments that define the pool.
-    pub(super) args: String,
-    /// Number of erasure sets.
-    pub(super) sets: usize,
-    /// Number of drives per erasure set.
-    pub(super) drives: usize,
-    /// Erasure geometry of the `STANDARD` storage class.
-    pub(super) standard: Geometry,
-    /// Erasure geometry of the `REDUCED_REDUNDANCY` storage class.
-    pub(super) reduced: Geometry,
-}
 
 /// The status of a node.
 #[derive(Debug, Clone)]
@@ -45,8 +27,10 @@ pub(super) struct Node {
 /// The status of a drive.
 #[derive(Debug, Clone)]
 pub(super) struct Drive {
-    /// Zero-based pool, erasure set and drive index.
-    pub(super) position: (usize, usize, usize),
+    /// The set by which MinIO's clients name the drive, from 0.
+    pub(super) set: usize,
+    /// Its index in that set.
+    pub(super) index: usize,
     /// The endpoint as given on the command line.
     pub(super) endpoint: String,
     /// The data directory.
@@ -123,43 +107,18 @@ impl ClusterAdmin {
         format!("{}{}", self.address(handle.node()), handle.path().display())
     }
 
-    /// Returns the pools in order.
-    pub(super) fn pools(&self) -> Vec<Pool> {
-        let mut pools: BTreeMap<u16, Pool> = BTreeMap::new();
-        for set in self.node.topology.sets() {
-            let classes = self.node.store.classes(set.id.0).unwrap_or(set.classes);
-            let pool = pools.entry(set.id.0).or_insert_with(|| Pool {
-                number: set.id.0,
-                args: set.pattern.clone(),
-                sets: 0,
-                drives: set.drives.len(),
-                standard: classes.standard,
-                reduced: classes.reduced,
-            });
-            pool.sets += 1;
-        }
-        pools.into_values().collect()
-    }
-
     /// Returns all nodes, with their drives.
     pub(super) fn nodes(&self) -> Vec<Node> {
         let topology = &self.node.topology;
         let mut reports = self.live_nodes();
         let shares = space_shares(&self.node.drive_reports());
         let mut drives: BTreeMap<NodeId, Vec<Drive>> = BTreeMap::new();
-        let numbers: BTreeSet<u16> = topology.sets().iter().map(|set| set.id.0).collect();
-        for set in topology.sets() {
-            let pool = numbers
-                .iter()
-                .take_while(|number| **number < set.id.0)
-                .count();
-            let handles = set.drives.iter().enumerate();
-            for (index, handle) in handles.filter(|(_, handle)| !handle.is_removed()) {
-                let reported = reports.get(&handle.node());
-                let reported = reported.map_or(&[][..], |status| &status.drives);
-                let drive = self.drive(set, pool, index, reported, &shares);
-                drives.entry(handle.node()).or_default().push(drive);
-            }
+        let state = self.node.cluster_state.view();
+        for handle in topology.handles() {
+            let reported = reports.get(&handle.node());
+            let reported = reported.map_or(&[][..], |status| &status.drives);
+            let drive = self.drive(handle, &state, reported, &shares);
+            drives.entry(handle.node()).or_default().push(drive);
         }
         let node = |(node, drives)| Node {
             address: self.address(node),
@@ -169,34 +128,29 @@ impl ClusterAdmin {
         drives.into_iter().map(node).collect()
     }
 
-    /// Describes a drive from its node's reports. `pool` is an index into the listed pools, not a
-    /// pool number.
+    /// Describes a drive from its node's reports.
     fn drive(
         &self,
-        set: &SetLayout<Arc<DriveHandle>>,
-        pool: usize,
-        index: usize,
+        handle: &DriveHandle,
+        view: &State,
         reports: &[NodeDriveStatus],
-        shares: &BTreeMap<Position, SpaceShare>,
+        shares: &BTreeMap<u16, SpaceShare>,
     ) -> Drive {
-        let handle = &set.drives[index];
-        let number = u8::try_from(index).unwrap_or(u8::MAX);
-        let pos = (set.id.0, set.id.1, number);
-        let report = reports
-            .iter()
-            .find(|report| (report.pool, report.set, report.index) == pos);
+        let number = handle.number();
+        let (set, index) = view.layout.address_of(number);
+        let report = reports.iter().find(|report| report.number == number);
         let state = report.map_or("offline", |report| report.state.as_str());
-        let share = shares.get(&pos).filter(|_| state != "offline");
-        let view = self.node.cluster_state.view();
+        let share = shares.get(&number).filter(|_| state != "offline");
         let known = view
             .assignments
-            .get(&pos)
+            .get(&number)
             .map(|handle| handle.drive.clone());
         let known = known.filter(|drive| !drive.is_empty());
         let path = handle.path().display().to_string();
 
         Drive {
-            position: (pool, usize::from(set.id.1), index),
+            set: set.into(),
+            index: index.into(),
             endpoint: self.node.topology.endpoint(handle),
             path,
             // Prefer the assigned ID, because a missing drive cannot report its own.

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use admin_types::iam::PublicAccess;
 use admin_types::jobs::JobKind;
 use admin_types::standby::SiteStatus;
-use server_node::drives::sharing::{Position, SharedDisk};
+use server_node::drives::sharing::SharedDisk;
 use server_node::node_facts::NodeFacts;
 
 /// The observations of a deployment at one time. Nodes are named by their address.
@@ -24,15 +24,15 @@ pub(crate) struct Facts {
     pub(crate) unreported_nodes: BTreeSet<String>,
     pub(crate) spare_drives: Vec<String>,
     /// The drives of the live nodes.
-    pub(crate) drives: BTreeMap<Position, DriveFacts>,
+    pub(crate) drives: BTreeMap<u16, DriveFacts>,
     pub(crate) shared_disks: Vec<SharedDisk>,
     pub(crate) shared_metadata_disks: Vec<SharedDisk>,
-    /// The `STANDARD` parity of each pool in use.
-    pub(crate) parities: BTreeMap<u16, usize>,
-    /// The lowest stored parity of each pool in which it is less than that.
-    pub(crate) reduced_parities: BTreeMap<u16, usize>,
-    /// The most shards that an object lacks, by pool.
-    pub(crate) missing_shards: BTreeMap<u16, usize>,
+    /// The `STANDARD` parity. During a change of width, the lower one.
+    pub(crate) parity: usize,
+    /// The lowest stored parity, if it is less than that.
+    pub(crate) reduced_parity: Option<usize>,
+    /// The most shards that an object lacks.
+    pub(crate) missing_shards: usize,
     /// Why the layout tolerates no node failure.
     pub(crate) layout_warning: Option<&'static str>,
     /// `None` after a timeout.

@@ -40,8 +40,8 @@ fn healthy() -> Facts {
     Facts {
         is_cluster: true,
         nodes: [("a".into(), node.clone()), ("b".into(), node)].into(),
-        drives: [((0, 0, 0), drive)].into(),
-        parities: [(0, 2)].into(),
+        drives: [(0, drive)].into(),
+        parity: 2,
         public_buckets: Some(Vec::new()),
         sites: Some(SiteStatus {
             now_ms: 899_000,
@@ -59,7 +59,7 @@ impl Facts {
     }
 
     fn drive(&mut self) -> &mut DriveFacts {
-        self.drives.get_mut(&(0, 0, 0)).unwrap()
+        self.drives.get_mut(&0).unwrap()
     }
 
     fn target(&mut self) -> &mut TargetStatus {
@@ -81,8 +81,8 @@ impl Facts {
     }
 
     fn share_disk(&mut self, drives: u8) {
-        let shards = [(0, drives.into())].into();
-        let drives = (0..drives).map(|index| (0, 0, index)).collect();
+        let shards = drives.into();
+        let drives = (0..drives).map(u16::from).collect();
         self.shared_disks.push(SharedDisk {
             name: "sda".into(),
             shards,
@@ -132,16 +132,12 @@ const CASES: &[Case] = &[
     (Check::ObjectsDegraded, |facts| {
         facts.node().heal.unhealed = 1
     }),
-    (Check::ObjectsDegraded, |facts| {
-        facts.missing_shards = [(0, 1)].into()
-    }),
+    (Check::ObjectsDegraded, |facts| facts.missing_shards = 1),
     (Check::HealPending, |facts| {
         facts.node().heal.degraded = true
     }),
-    (Check::ReducedParity, |facts| {
-        facts.reduced_parities = [(0, 1)].into()
-    }),
-    (Check::NoParity, |facts| facts.parities = [(0, 0)].into()),
+    (Check::ReducedParity, |facts| facts.reduced_parity = Some(1)),
+    (Check::NoParity, |facts| facts.parity = 0),
     (Check::NoNodeTolerance, |facts| {
         facts.layout_warning = Some("two nodes")
     }),
@@ -183,7 +179,7 @@ const CASES: &[Case] = &[
         facts.node().drive_latencies = [("/d".into(), SLOW_DRIVE_LATENCY)].into()
     }),
     (Check::ReprotectionBlocked, |facts| {
-        facts.node().layouts.entry(0).or_default().repair_blocker = Some("cause; remedy".into())
+        facts.node().layout.repair_blocker = Some("cause; remedy".into())
     }),
     (Check::LayoutUnconfirmed, |facts| {
         facts.unreported_nodes = ["c".into()].into()
@@ -192,7 +188,7 @@ const CASES: &[Case] = &[
         facts.spare_drives.push("a/e".into())
     }),
     (Check::SpaceUnused, |facts| {
-        facts.node().layouts.entry(0).or_default().gain_percent = 10
+        facts.node().layout.gain_percent = 10
     }),
     (Check::SharedDiskExceedsParity, |facts| facts.share_disk(3)),
     (Check::SharedDisk, |facts| facts.share_disk(2)),
@@ -263,7 +259,7 @@ const CASES: &[Case] = &[
         facts.paused_jobs = [JobKind::Heal].into()
     }),
     (Check::JobPaused, |facts| {
-        facts.paused_jobs = [JobKind::Rebalance].into()
+        facts.paused_jobs = [JobKind::Relocation].into()
     }),
     (Check::JobFailing, |facts| facts.job().is_failing = true),
     (Check::JobStalled, |facts| facts.job().stalled_seconds += 1),

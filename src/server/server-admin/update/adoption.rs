@@ -96,7 +96,7 @@ async fn adopt(
     let (Some(root), Some(address)) = (&config.root, config.nodes.get(&own_id)) else {
         return Ok(false);
     };
-    let drives = config.pools.iter().flat_map(|pool| &pool.sets).flatten();
+    let drives = config.drives();
     let own = RemoteNode {
         node: address.clone(),
         root: root.clone(),

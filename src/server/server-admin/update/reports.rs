@@ -50,18 +50,10 @@ impl Updater {
         }
     }
 
-    /// Returns the number of this node's online drives in pools that all nodes have configured.
+    /// Returns the number of this node's online drives.
     pub(crate) fn local_drives(&self) -> u64 {
-        let topology = &self.node.topology;
-        let store = &self.node.store;
-        let sets = topology
-            .sets()
-            .iter()
-            .filter(|set| store.is_pool_in_use(set.id.0));
-        let drives = sets.flat_map(|set| &set.drives);
-        drives
-            .filter(|drive| drive.node() == topology.node_id && is_online(drive))
-            .count() as u64
+        let drives = self.node.topology.local_handles();
+        drives.filter(|drive| is_online(drive)).count() as u64
     }
 
     pub(crate) fn leader(&self) -> Option<u64> {

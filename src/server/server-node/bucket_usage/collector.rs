@@ -1,10 +1,10 @@
 //! Sums the usage counters of all slots. Only the Raft leader does this.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_state::{ClusterState, Pools, State};
+use cluster_state::ClusterState;
 use drive::UsageCounters;
 use futures_util::future::{BoxFuture, join, join_all};
 use maintenance::LocalCheckpoint;
@@ -16,7 +16,7 @@ use types::{NodeId, Timestamp};
 
 use super::UsageSnapshot;
 use super::drives::{GroupUsage, report_drive_usage};
-use super::groups::{PositionHistory, ServedSlots, SlotGroup};
+use super::groups::{PositionHistory, ServedSlots, ServedSlotsCache, SlotGroup};
 use crate::drives::discovery::Topology;
 use crate::node_admin_client::NodeAdminClient;
 
@@ -47,7 +47,7 @@ struct RoundInputs {
     versions: BTreeMap<NodeId, u64>,
     /// The sorted IDs of all buckets.
     buckets: Vec<u64>,
-    /// The slots of the pools that can contain data.
+    /// The slots that can contain data.
     groups: Vec<SlotGroup>,
 }
 
@@ -66,11 +66,9 @@ impl RoundInputs {
 struct RoundScope<'a> {
     /// The sorted IDs of all buckets.
     buckets: Vec<u64>,
-    /// The pools that can contain data.
-    pools: BTreeSet<u16>,
     history: &'a PositionHistory,
-    /// Reads the newest layouts.
-    read_layouts: &'a (dyn Fn() -> ServedSlots + Sync),
+    /// Reads the newest layout.
+    read_layout: &'a (dyn Fn() -> Arc<ServedSlots> + Sync),
 }
 
 /// The state that is kept between rounds.
@@ -101,12 +99,9 @@ impl Collector {
         let versions = query(nodes, DriveUsageRequest::default()).await;
         nodes = versions.keys().copied().collect();
         let reporting = Vec::from_iter(versions.iter().flat_map(|(node, response)| {
-            response.drives.iter().map(|drive| (*node, drive.into()))
+            response.drives.iter().map(|drive| (*node, drive.number))
         }));
-        let mut groups = Vec::new();
-        for pool in scope.pools {
-            groups.extend(scope.history.plan_groups(pool.into(), &reporting)?);
-        }
+        let groups = scope.history.plan_groups(&reporting)?;
         let versions = versions.into_iter();
         let inputs = RoundInputs {
             versions: versions
@@ -122,20 +117,20 @@ impl Collector {
         }
         let mut totals = BTreeMap::new();
         let mut lag = Duration::ZERO;
-        let mut lowest_parity = BTreeMap::new();
+        let mut lowest_parity = None;
         let reading_since = Instant::now();
         for page in inputs.buckets.chunks(inputs.page_len()) {
             let request = DriveUsageRequest {
                 first_bucket: *page.first()?,
                 end_bucket: page.last()?.saturating_add(1),
                 groups: inputs.groups.iter().map(SlotGroup::to_proto).collect(),
-                stored_bytes_pool: None,
+                stored_bytes_namespace: None,
             };
             let responses = query(nodes, request).await;
             self.read_time = reading_since.elapsed();
             nodes = responses.keys().copied().collect();
             totals.extend(page.iter().map(|id| (*id, UsageCounters::default())));
-            let served = (scope.read_layouts)();
+            let served = (scope.read_layout)();
             for (index, group) in (0..).zip(&inputs.groups) {
                 let usage = merge_reports(index, group, &served, &responses)?;
                 lag = lag.max(usage.lag);
@@ -144,10 +139,8 @@ impl Collector {
                     .iter()
                     .filter(|(id, _)| totals.contains_key(*id));
                 let counts = existing.flat_map(|(_, counters)| (0..).zip(counters.parities));
-                for (parity, _) in counts.filter(|(_, count)| *count > 0) {
-                    let lowest: &mut u32 = lowest_parity.entry(group.pool).or_insert(parity);
-                    *lowest = parity.min(*lowest);
-                }
+                let stored = counts.filter_map(|(parity, count)| (count > 0).then_some(parity));
+                lowest_parity = stored.chain(lowest_parity).min();
                 add_group(&mut totals, usage);
             }
         }
@@ -193,23 +186,6 @@ fn add_group(totals: &mut BTreeMap<u64, UsageCounters>, usage: GroupUsage) {
         }
         totals.entry(id).and_modify(|total| *total += counters);
     }
-}
-
-/// Returns the pools that can contain data.
-fn pools_in_use(pools: &Pools) -> BTreeSet<u16> {
-    let used = pools.slot_owners.iter().chain(pools.relocations.values());
-    let mut used: BTreeSet<u16> = used.copied().collect();
-    used.extend(pools.slot_owners.is_empty().then_some(0));
-    used
-}
-
-fn served_slots(state: &State) -> ServedSlots {
-    ServedSlots::new(
-        state
-            .layouts
-            .iter()
-            .map(|(pool, layout)| (*pool, &**layout)),
-    )
 }
 
 /// Sends a request to this node and to `nodes`.
@@ -263,13 +239,14 @@ pub fn run_collector(
         let mut is_first_round = true;
         let mut saved_at = Instant::now();
         let mut checkpoint = LocalCheckpoint::<UsageSnapshot>::load(&store, CHECKPOINT_KEY).await;
-        let read_layouts = || served_slots(&cluster_state.view());
-        let mut history = PositionHistory::new(read_layouts(), Instant::now());
+        let served = ServedSlotsCache::default();
+        let read_layout = || served.get(&cluster_state.view().layout);
+        let mut history = PositionHistory::new(read_layout(), Instant::now());
         loop {
             let state = cluster_state.view();
             let mut pause = ROUND_INTERVAL;
             // Followers track this too, because they can become the leader during a move.
-            history.update(served_slots(&state), Instant::now());
+            history.update(served.get(&state.layout), Instant::now());
             if admin_client.is_none() || cluster_state.is_leader() {
                 let buckets = state.buckets.values().map(|bucket| bucket.id().as_u64());
                 let mut buckets: Vec<u64> = buckets.collect();
@@ -280,9 +257,8 @@ pub fn run_collector(
                 let peers = live_peers(client);
                 let scope = RoundScope {
                     buckets,
-                    pools: pools_in_use(&state.pools),
                     history: &history,
-                    read_layouts: &read_layouts,
+                    read_layout: &read_layout,
                 };
                 collector
                     .run_round(scope, peers, query, &sender, cluster_state.now())
@@ -317,10 +293,10 @@ mod tests {
     use std::cell::{Cell, RefCell};
 
     use layout::Layout;
+    use proto::admin::UsageDrive;
     use types::BucketId;
 
     use super::*;
-    use crate::bucket_usage::groups::DriveName;
 
     /// What a node reports about bucket 1: set number, drives, lag in seconds, bytes.
     type Report = (u16, u32, u64, u64);
@@ -337,12 +313,12 @@ mod tests {
 
     impl Leader {
         fn new() -> Self {
-            let layout = Layout::new(8, 0..16);
+            let layout = Layout::new(8, 4, 0..16);
             Self {
                 collector: Collector::default(),
                 sender: watch::Sender::new(UsageSnapshot::default()),
                 reads: Cell::new(0),
-                history: PositionHistory::new(ServedSlots::new([(0, &layout)]), Instant::now()),
+                history: PositionHistory::new(ServedSlots::new(&layout).into(), Instant::now()),
                 layout,
             }
         }
@@ -361,7 +337,7 @@ mod tests {
                     // Bucket 2 has been deleted.
                     buckets: [(1, counters), (2, counters)].into(),
                 };
-                let drive = DriveName(0, set.into(), node).into_proto();
+                let drive = u32::from(set) * 8 + node;
                 let groups = (0..)
                     .zip(&request.groups)
                     .filter(|(_, group)| group.drives.contains(&drive));
@@ -370,7 +346,10 @@ mod tests {
                     groups: groups
                         .map(|(index, _)| (index, usage.clone().into_proto()))
                         .collect(),
-                    drives: vec![drive],
+                    drives: vec![UsageDrive {
+                        number: drive,
+                        stored_bytes: Vec::new(),
+                    }],
                 };
                 (NodeId::new(node.into()), response)
             };
@@ -384,9 +363,8 @@ mod tests {
             };
             let scope = RoundScope {
                 buckets: vec![1, 3],
-                pools: [0].into(),
                 history: &self.history,
-                read_layouts: &|| ServedSlots::new([(0, &self.layout)]),
+                read_layout: &|| ServedSlots::new(&self.layout).into(),
             };
             self.collector
                 .run_round(scope, Vec::new(), query, &self.sender, Timestamp::default())
@@ -432,10 +410,10 @@ mod tests {
     #[tokio::test]
     async fn ignores_lagging_drives_that_have_just_received_their_slots() {
         let mut leader = Leader::new();
-        leader.history = PositionHistory::new(ServedSlots::default(), Instant::now());
+        leader.history = PositionHistory::new(Arc::default(), Instant::now());
         leader
             .history
-            .update(ServedSlots::new([(0, &leader.layout)]), Instant::now());
+            .update(ServedSlots::new(&leader.layout).into(), Instant::now());
         assert_eq!(leader.round(1, &[(0, 4, 1, 5), (1, 4, 0, 20)]).await, 0);
         assert_eq!(leader.round(1, &[(0, 4, 0, 10), (1, 4, 0, 20)]).await, 30);
     }
@@ -486,9 +464,8 @@ mod tests {
         let mut collector = Collector::default();
         let scope = RoundScope {
             buckets: two_pages,
-            pools: BTreeSet::new(),
-            history: &Leader::new().history,
-            read_layouts: &ServedSlots::default,
+            history: &PositionHistory::new(Arc::default(), Instant::now()),
+            read_layout: &Arc::default,
         };
         collector
             .run_round(scope, nodes, query, &sender, Timestamp::default())

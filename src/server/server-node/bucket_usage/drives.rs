@@ -11,9 +11,8 @@ use drive::{
 use futures_util::future::{BoxFuture, join_all};
 use proto::admin::{self as pb, BucketTotals, DriveUsageRequest, DriveUsageResponse};
 use tokio::time::{Instant, sleep};
-use types::SlotMask;
+use types::{Slot, SlotMask};
 
-use super::groups::DriveName;
 use crate::drives::discovery::Topology;
 use crate::drives::drive_handle::DriveHandle;
 
@@ -183,28 +182,48 @@ fn read_drive(
     drive: &LocalDrive,
     request: &DriveUsageRequest,
 ) -> impl Future<Output = (pb::UsageDrive, Vec<(u32, DriveUsage)>)> + use<> {
-    let mut named = DriveName::from(&drive.identity()).into_proto();
-    let (groups, masks): (Vec<u32>, Vec<_>) = (0..)
-        .zip(&request.groups)
-        .filter(|(_, group)| group.drives.contains(&named))
-        .filter_map(|(index, group)| {
-            Some((
-                index,
-                SlotMask::from_bytes(group.slots[..].try_into().ok()?),
-            ))
-        })
-        .unzip();
-    let buckets = request.first_bucket..request.end_bucket;
-    let usages = (!masks.is_empty()).then(|| drive.usage(buckets, masks));
-    let stored_bytes =
-        (request.stored_bytes_pool == Some(named.pool)).then(|| drive.stored_bytes_by_slot());
+    let number = drive.identity().number.into();
+    let mut by_namespace: BTreeMap<u16, (Vec<u32>, Vec<SlotMask>)> = BTreeMap::new();
+    for (index, group) in (0..).zip(&request.groups) {
+        if group.drives.contains(&number)
+            && let Some(namespace) = decode_namespace(group.namespace)
+            && let Ok(slots) = group.slots[..].try_into()
+        {
+            let (groups, masks) = by_namespace.entry(namespace).or_default();
+            groups.push(index);
+            masks.push(SlotMask::from_bytes(slots));
+        }
+    }
+    // Both namespaces are read at once, so that few keys relocate in between.
+    let reads = Vec::from_iter(
+        by_namespace
+            .into_iter()
+            .map(|(namespace, (groups, masks))| {
+                let buckets = request.first_bucket..request.end_bucket;
+                (groups, drive.usage(namespace, buckets, masks))
+            }),
+    );
+    let namespace = request.stored_bytes_namespace.and_then(decode_namespace);
+    let stored_bytes = namespace.map(|namespace| drive.stored_bytes_by_slot(namespace));
     async move {
-        named.stored_bytes = finish_read(stored_bytes).await;
+        let stored_bytes = finish_read(stored_bytes).await;
+        let mut usages = Vec::new();
+        for (groups, read) in reads {
+            usages.extend(groups.into_iter().zip(finish_read(Some(read)).await));
+        }
         (
-            named,
-            groups.into_iter().zip(finish_read(usages).await).collect(),
+            pb::UsageDrive {
+                number,
+                stored_bytes,
+            },
+            usages,
         )
     }
+}
+
+fn decode_namespace(namespace: u32) -> Option<u16> {
+    let namespace = u16::try_from(namespace).ok();
+    namespace.filter(|namespace| *namespace < Slot::NAMESPACES)
 }
 
 /// Returns the result of an optional read, or nothing if it fails.
@@ -219,9 +238,7 @@ async fn finish_read<T>(read: Option<DriveFuture<Option<Vec<T>>>>) -> Vec<T> {
 pub fn run_full_counts(topology: Arc<Topology>) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         loop {
-            let mut handles: Vec<_> = topology.local_handles().cloned().collect();
-            // Usage is available as soon as one drive of each row is counted.
-            handles.sort_by_key(|handle| handle.identity().drive_index);
+            let handles: Vec<_> = topology.local_handles().cloned().collect();
             for handle in &handles {
                 full_count(handle).await;
             }

@@ -4,9 +4,12 @@
 //! into groups that have some drives in common, and each of those drives sums the group.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
+use cluster_state::{ChangeToken, Shared};
 use layout::{Layout, PositionState};
+use parking_lot::Mutex;
 use proto::admin as pb;
 use tokio::time::Instant;
 use types::{NodeId, SlotMask};
@@ -17,133 +20,126 @@ const DRIVES_PER_GROUP: usize = 3;
 /// which may lack the records that a move has just copied.
 const SETTLE_TIME: Duration = Duration::from_secs(15);
 
-/// The pool, set and index that identify a drive.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct DriveName(pub(super) u32, pub(super) u32, pub(super) u32);
-
-impl DriveName {
-    pub(super) fn into_proto(self) -> pb::UsageDrive {
-        let Self(pool, set, index) = self;
-        pb::UsageDrive {
-            pool,
-            set,
-            index,
-            stored_bytes: Vec::new(),
-        }
-    }
-}
-
-impl From<&pb::UsageDrive> for DriveName {
-    fn from(drive: &pb::UsageDrive) -> Self {
-        Self(drive.pool, drive.set, drive.index)
-    }
-}
-
-impl From<&drive::Identity> for DriveName {
-    fn from(identity: &drive::Identity) -> Self {
-        Self(
-            identity.pool.into(),
-            identity.set.into(),
-            identity.drive_index.into(),
-        )
-    }
-}
+/// A node, and the number of one of its drives.
+type NodeDrive = (NodeId, u32);
 
 /// The slots in whose rows each drive has a serving position.
 #[derive(Debug, Clone, Default)]
-pub(super) struct ServedSlots(BTreeMap<DriveName, SlotMask>);
+pub(super) struct ServedSlots {
+    /// By namespace and drive number.
+    by_drive: BTreeMap<(u16, u32), SlotMask>,
+    /// The namespaces, each with its slots that can contain data.
+    in_use: Vec<(u16, SlotMask)>,
+}
 
 impl ServedSlots {
-    /// Reads the layouts of some pools.
-    pub(super) fn new<'l>(layouts: impl IntoIterator<Item = (u16, &'l Layout)>) -> Self {
+    /// Reads the current rows and, during a change of width, the previous ones.
+    pub(super) fn new(layout: &Layout) -> Self {
         let mut served = Self::default();
-        for (pool, layout) in layouts {
-            for (slot, row) in layout.slots() {
-                let positions = row.drives.iter().enumerate();
-                for (_, drive) in
-                    positions.filter(|(at, _)| row.state(*at) == PositionState::Serving)
-                {
-                    let (set, index) = layout.address_of(*drive);
-                    let name = DriveName(pool.into(), set.into(), index.into());
-                    served.0.entry(name).or_default().insert(slot);
+        for rows in layout.previous_layout().iter().chain([layout]) {
+            let namespace = rows.namespace;
+            served.in_use.push((namespace, layout.slots_in(namespace)));
+            for (slot, row) in rows.slots() {
+                for (position, drive) in row.drives.iter().enumerate() {
+                    if row.state(position) == PositionState::Serving {
+                        let slots = served.by_drive.entry((namespace, (*drive).into()));
+                        slots.or_default().insert(slot);
+                    }
                 }
             }
         }
         served
     }
 
-    pub(super) fn get(&self, drive: DriveName) -> SlotMask {
-        self.0.get(&drive).copied().unwrap_or_default()
+    pub(super) fn get(&self, namespace: u16, drive: u32) -> SlotMask {
+        let slots = self.by_drive.get(&(namespace, drive));
+        slots.copied().unwrap_or_default()
     }
 
     fn intersect(&mut self, other: &Self) {
-        for (drive, slots) in &mut self.0 {
-            *slots = slots.and(other.get(*drive));
+        for (&(namespace, drive), slots) in &mut self.by_drive {
+            *slots = slots.and(other.get(namespace, drive));
         }
+    }
+}
+
+/// Keeps the [`ServedSlots`] of a layout until it changes.
+#[derive(Default)]
+pub(super) struct ServedSlotsCache(Mutex<Option<(ChangeToken<Layout>, Arc<ServedSlots>)>>);
+
+impl ServedSlotsCache {
+    pub(super) fn get(&self, layout: &Shared<Layout>) -> Arc<ServedSlots> {
+        let token = layout.change_token();
+        let mut cached = self.0.lock();
+        cached.take_if(|(known, _)| *known != token);
+        let (_, served) = cached.get_or_insert_with(|| (token, ServedSlots::new(layout).into()));
+        Arc::clone(served)
     }
 }
 
 /// Tracks which positions have been serving for at least [`SETTLE_TIME`], or since startup.
 pub(super) struct PositionHistory {
-    current: ServedSlots,
-    settled: ServedSlots,
+    current: Arc<ServedSlots>,
+    settled: Arc<ServedSlots>,
     /// The positions that have been serving since `settling_since`.
-    settling: ServedSlots,
+    settling: Arc<ServedSlots>,
     settling_since: Instant,
 }
 
 impl PositionHistory {
-    pub(super) fn new(current: ServedSlots, now: Instant) -> Self {
+    pub(super) fn new(current: Arc<ServedSlots>, now: Instant) -> Self {
         Self {
-            settled: current.clone(),
-            settling: current.clone(),
+            settled: Arc::clone(&current),
+            settling: Arc::clone(&current),
             settling_since: now,
             current,
         }
     }
 
-    pub(super) fn update(&mut self, current: ServedSlots, now: Instant) {
-        self.settled.intersect(&current);
-        self.settling.intersect(&current);
+    pub(super) fn update(&mut self, current: Arc<ServedSlots>, now: Instant) {
+        if !Arc::ptr_eq(&current, &self.current) {
+            Arc::make_mut(&mut self.settled).intersect(&current);
+            Arc::make_mut(&mut self.settling).intersect(&current);
+        }
         if now >= self.settling_since + SETTLE_TIME {
-            self.settled = std::mem::replace(&mut self.settling, current.clone());
+            self.settled = std::mem::replace(&mut self.settling, Arc::clone(&current));
             self.settling_since = now;
         }
         self.current = current;
     }
 
-    /// Puts each slot of a pool in exactly one group of the `reporting` drives. Returns `None` if
-    /// none of them serves some slot.
-    pub(super) fn plan_groups(
-        &self,
-        pool: u32,
-        reporting: &[(NodeId, DriveName)],
-    ) -> Option<Vec<SlotGroup>> {
+    /// Puts each slot in exactly one group of the `reporting` drives for every namespace in which
+    /// it can contain data. Returns `None` if none of the drives serves one of those.
+    pub(super) fn plan_groups(&self, reporting: &[NodeDrive]) -> Option<Vec<SlotGroup>> {
         let mut groups = Vec::new();
-        let mut remaining = SlotMask::all();
-        for (served, is_settled) in [(&self.settled, true), (&self.current, false)] {
-            let drives = reporting.iter().filter(|(_, drive)| drive.0 == pool);
-            let candidates = Vec::from_iter(drives.map(|drive| (*drive, served.get(drive.1))));
-            while let Some((slots, drives)) = choose_group(&candidates, remaining) {
-                remaining = remaining.without(slots);
-                groups.push(SlotGroup {
-                    pool,
-                    slots,
-                    drives,
-                    is_settled,
-                });
+        for (namespace, mut remaining) in self.current.in_use.iter().copied() {
+            for (served, is_settled) in [(&self.settled, true), (&self.current, false)] {
+                let with_slots = |drive: &NodeDrive| (*drive, served.get(namespace, drive.1));
+                let candidates = Vec::from_iter(reporting.iter().map(with_slots));
+                while let Some((slots, drives)) = choose_group(&candidates, remaining) {
+                    remaining = remaining.without(slots);
+                    groups.push(SlotGroup {
+                        namespace,
+                        slots,
+                        drives,
+                        is_settled,
+                    });
+                }
+            }
+            if !remaining.is_empty() {
+                return None;
             }
         }
-        remaining.is_empty().then_some(groups)
+        Some(groups)
     }
 }
 
-/// Some slots of a pool, and drives that serve all of them.
+/// Some slots of a namespace, and drives that serve all of them.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct SlotGroup {
-    pub(super) pool: u32,
+    pub(super) namespace: u16,
     pub(super) slots: SlotMask,
-    pub(super) drives: Vec<(NodeId, DriveName)>,
+    pub(super) drives: Vec<NodeDrive>,
     /// If `false`, the drives have just received the slots, and lagging counters are unusable.
     pub(super) is_settled: bool,
 }
@@ -153,17 +149,18 @@ impl SlotGroup {
     /// begun to delete them.
     pub(super) fn is_served_by(&self, node: NodeId, served: &ServedSlots) -> bool {
         let mut drives = self.drives.iter().filter(|drive| drive.0 == node);
-        drives.all(|(_, drive)| self.slots.without(served.get(*drive)).is_empty())
+        drives.all(|(_, drive)| {
+            self.slots
+                .without(served.get(self.namespace, *drive))
+                .is_empty()
+        })
     }
 
     pub(super) fn to_proto(&self) -> pb::SlotGroup {
         pb::SlotGroup {
+            namespace: self.namespace.into(),
             slots: self.slots.to_bytes().to_vec().into(),
-            drives: self
-                .drives
-                .iter()
-                .map(|(_, drive)| drive.into_proto())
-                .collect(),
+            drives: self.drives.iter().map(|(_, drive)| *drive).collect(),
         }
     }
 }
@@ -171,10 +168,10 @@ impl SlotGroup {
 /// Greedily chooses drives that share many of `slots`, on different nodes if possible. Returns the
 /// shared slots and the drives, or `None` if no candidate serves any.
 fn choose_group(
-    candidates: &[((NodeId, DriveName), SlotMask)],
+    candidates: &[(NodeDrive, SlotMask)],
     mut slots: SlotMask,
-) -> Option<(SlotMask, Vec<(NodeId, DriveName)>)> {
-    let mut chosen: Vec<(NodeId, DriveName)> = Vec::new();
+) -> Option<(SlotMask, Vec<NodeDrive>)> {
+    let mut chosen: Vec<NodeDrive> = Vec::new();
     let mut candidates = Vec::from_iter(candidates);
     for _ in 0..DRIVES_PER_GROUP {
         candidates.retain(|(_, served)| !served.and(slots).is_empty());
@@ -202,44 +199,68 @@ mod tests {
     use std::collections::BTreeSet;
     use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
-    use layout::{Arrival, ArrivalPhase};
+    use layout::{Arrival, ArrivalPhase, Previous};
     use types::Slot;
 
     use super::*;
 
     fn history_of(layout: &Layout) -> PositionHistory {
-        PositionHistory::new(ServedSlots::new([(0, layout)]), Instant::now())
+        PositionHistory::new(ServedSlots::new(layout).into(), Instant::now())
     }
 
-    fn all_drives(layout: &Layout) -> Vec<(NodeId, DriveName)> {
-        let drives = layout.present_drives().map(|(drive, entry)| {
-            let (set, index) = layout.address_of(drive);
-            (
-                NodeId::new(entry.node),
-                DriveName(0, set.into(), index.into()),
-            )
-        });
-        drives.collect()
+    fn all_drives(layout: &Layout) -> Vec<NodeDrive> {
+        let drives = layout.present_drives();
+        drives
+            .map(|(drive, entry)| (NodeId::new(entry.node), drive.into()))
+            .collect()
     }
 
     #[test]
     fn new_layout_has_one_group_of_all_reporting_drives_per_distinct_row() {
-        let layout = Layout::new(8, (0..4).cycle().take(16));
+        let layout = Layout::new(8, 4, (0..4).cycle().take(16));
         let (history, drives) = (history_of(&layout), all_drives(&layout));
-        let groups = history.plan_groups(0, &drives[1..]).unwrap();
+        let groups = history.plan_groups(&drives[1..]).unwrap();
         let sizes = groups
             .iter()
             .map(|group| (group.slots.len(), group.drives.len()));
         assert_eq!(Vec::from_iter(sizes), [(512, 8), (512, 7)]);
-        assert!(history.plan_groups(0, &drives[7..]).is_some());
-        assert_eq!(history.plan_groups(0, &drives[8..]), None);
+        assert!(history.plan_groups(&drives[7..]).is_some());
+        assert_eq!(history.plan_groups(&drives[8..]), None);
+    }
+
+    #[test]
+    fn change_of_width_counts_remaining_slots_in_both_namespaces() {
+        let mut layout = Layout::new(4, 2, 0..4);
+        layout.namespace = 1;
+        layout.previous = Some(Previous {
+            rows: Layout::new(2, 1, 0..2).rows,
+            is_started: true,
+            remaining: [3, 7].into(),
+            ..Previous::default()
+        });
+        let (history, drives) = (history_of(&layout), all_drives(&layout));
+        let groups = history.plan_groups(&drives).unwrap();
+        let sizes = groups
+            .iter()
+            .map(|group| (group.namespace, group.slots.len(), group.drives.len()));
+        assert_eq!(Vec::from_iter(sizes), [(0, 2, 2), (1, 1024, 4)]);
+        assert_eq!(history.plan_groups(&drives[2..]), None);
+    }
+
+    #[test]
+    fn served_slots_are_computed_once_per_layout() {
+        let cache = ServedSlotsCache::default();
+        let layout = Layout::new(2, 1, 0..2).into();
+        assert!(Arc::ptr_eq(&cache.get(&layout), &cache.get(&layout)));
+        let changed = cache.get(&Layout::new(2, 1, 0..4).into());
+        assert_eq!(changed.get(0, 3).len(), 512);
     }
 
     #[test]
     fn random_rows_are_covered_exactly_once_by_three_nodes() {
         for (width, nodes, drives, max_groups) in [(4, 5, 5, 4), (16, 5, 20, 12), (16, 8, 128, 270)]
         {
-            let mut layout = Layout::new(width, (0..nodes).cycle().take(drives));
+            let mut layout = Layout::new(width, 2, (0..nodes).cycle().take(drives));
             let hasher = BuildHasherDefault::<DefaultHasher>::default();
             for (slot, row) in layout.rows.iter_mut().enumerate() {
                 row.drives = (0..).take(drives).collect();
@@ -248,7 +269,7 @@ mod tests {
                 row.drives.truncate(width.into());
             }
             let history = history_of(&layout);
-            let groups = history.plan_groups(0, &all_drives(&layout)).unwrap();
+            let groups = history.plan_groups(&all_drives(&layout)).unwrap();
             assert!(groups.len() <= max_groups, "{}", groups.len());
             let mut slots = Vec::from_iter(groups.iter().flat_map(|group| group.slots.iter()));
             slots.sort_unstable();
@@ -267,15 +288,15 @@ mod tests {
 
     #[test]
     fn target_of_move_reports_only_once_it_has_settled_or_is_needed() {
-        let mut layout = Layout::new(2, 0..4);
+        let mut layout = Layout::new(2, 1, 0..4);
         let (mut history, drives) = (history_of(&layout), all_drives(&layout));
         let start = Instant::now();
         let mut plan = |layout: &Layout, periods: u32, reporting: &[_]| {
             history.update(
-                ServedSlots::new([(0, layout)]),
+                ServedSlots::new(layout).into(),
                 start + SETTLE_TIME * periods,
             );
-            let mut groups = history.plan_groups(0, reporting)?.into_iter();
+            let mut groups = history.plan_groups(reporting)?.into_iter();
             let group = groups.find(|group| group.slots.contains(Slot::new(0)))?;
             Some((BTreeSet::from_iter(group.drives), group.is_settled))
         };

@@ -18,8 +18,8 @@ use crate::node_admin_client::NodeAdminClient;
 )]
 pub struct UnknownSlotUsage(u16);
 
-/// Estimates the bytes that one position of each slot takes on its drive. Works on any node. The
-/// last few seconds of writes may be missing.
+/// Estimates the bytes that one position of each slot takes on its drive, in the current namespace.
+/// Works on any node. The last few seconds of writes may be missing.
 ///
 /// # Errors
 ///
@@ -28,25 +28,23 @@ pub fn bytes_per_position<'a>(
     admin_client: Option<&'a NodeAdminClient>,
     topology: &'a Topology,
     layout: &'a Layout,
-    pool: u16,
 ) -> BoxFuture<'a, Result<Vec<u64>, UnknownSlotUsage>> {
     Box::pin(async move {
         let request = DriveUsageRequest {
-            stored_bytes_pool: Some(pool.into()),
+            stored_bytes_namespace: Some(layout.namespace.into()),
             ..DriveUsageRequest::default()
         };
         let responses =
             query_nodes(topology, admin_client, live_peers(admin_client), request).await;
         let drives = Vec::from_iter(responses.into_values().flat_map(|response| response.drives));
-        median_by_slot(&ServedSlots::new([(pool, layout)]), &drives)
+        median_by_slot(layout, &drives)
     })
 }
 
-fn median_by_slot(
-    served: &ServedSlots,
-    drives: &[UsageDrive],
-) -> Result<Vec<u64>, UnknownSlotUsage> {
-    let drives = Vec::from_iter(drives.iter().map(|drive| (served.get(drive.into()), drive)));
+fn median_by_slot(layout: &Layout, drives: &[UsageDrive]) -> Result<Vec<u64>, UnknownSlotUsage> {
+    let served = ServedSlots::new(layout);
+    let slots_of = |drive: &UsageDrive| served.get(layout.namespace, drive.number);
+    let drives = Vec::from_iter(drives.iter().map(|drive| (slots_of(drive), drive)));
     let medians = SlotMask::all().iter().map(|slot| {
         let members = drives.iter().filter(|(slots, _)| slots.contains(slot));
         let sizes = members.filter_map(|(_, drive)| drive.stored_bytes.get(slot.index()));
@@ -66,17 +64,15 @@ mod tests {
 
     #[test]
     fn slot_size_is_median_of_its_row_and_ignores_leftovers() {
-        let served = ServedSlots::new([(0, &Layout::new(3, 0..6))]);
-        let drives =
-            [(0, 0, 99), (0, 1, 0), (0, 2, 10), (1, 0, 20)].map(|(set, index, bytes)| UsageDrive {
-                pool: 0,
-                set,
-                index,
-                stored_bytes: vec![bytes; 1024],
-            });
-        assert_eq!(median_by_slot(&served, &drives), Ok([10, 20].repeat(512)));
+        let mut layout = Layout::new(3, 1, 0..6);
+        layout.namespace = 2;
+        let drives = [(0, 99), (1, 0), (2, 10), (3, 20)].map(|(number, bytes)| UsageDrive {
+            number,
+            stored_bytes: vec![bytes; 1024],
+        });
+        assert_eq!(median_by_slot(&layout, &drives), Ok([10, 20].repeat(512)));
         assert_eq!(
-            median_by_slot(&served, &drives[..3]),
+            median_by_slot(&layout, &drives[..3]),
             Err(UnknownSlotUsage(1))
         );
     }

@@ -1,6 +1,6 @@
 //! Enforces drive admissions: fences new drives, and excludes replaced ones that still run.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use cluster_state::{ClusterState, State};
@@ -25,13 +25,11 @@ pub(crate) async fn fence_admitted(
     admitted: &[Arc<DriveHandle>],
 ) {
     for handle in admitted {
-        let identity = handle.identity();
-        let membership = cluster_state.view().admission_epoch((
-            identity.pool,
-            identity.set,
-            identity.drive_index,
-        ));
-        if let Err(error) = store.fence_admitted_drive(&**handle, membership).await {
+        let membership = cluster_state.view().admission_epoch(handle.number());
+        if let Err(error) = store
+            .fence_admitted_drive(Arc::clone(handle) as _, membership)
+            .await
+        {
             handle.mark_offline(&error.to_string());
         }
     }
@@ -67,7 +65,7 @@ fn apply(topology: &Topology, cluster_state: &ClusterState, host: &RpcServer, pe
     let open: Vec<_> = open.map(|handle| (handle, handle.identity())).collect();
     let assignments = admissions(&cluster_state.view());
     for (handle, pos) in open {
-        let admitted = assignments.get(&(pos.pool, pos.set, pos.drive_index));
+        let admitted = assignments.get(&pos.number);
         if admitted.is_some_and(|admitted| admitted.excludes(pos.drive)) {
             handle.mark_offline(REPLACED_REASON);
         }
@@ -76,19 +74,15 @@ fn apply(topology: &Topology, cluster_state: &ClusterState, host: &RpcServer, pe
     peers.admissions().set(assignments);
 }
 
-fn admissions(state: &State) -> BTreeMap<(u16, u16, u8), Admission> {
+fn admissions(state: &State) -> BTreeMap<u16, Admission> {
     // A state restored from a backup may lack admissions, but must still rank as newer.
-    let generation_start = Epoch::new(state.generation, 0);
-    let pools = BTreeSet::from_iter(state.assignments.keys().map(|(pool, ..)| *pool));
-    let epochs = BTreeMap::from_iter(
-        pools
-            .into_iter()
-            .map(|pool| (pool, state.membership_epoch(pool))),
-    );
-    let admission = |(pos, assignment): (&(u16, u16, u8), &cluster_state::DriveAssignment)| {
+    let membership_epoch = state
+        .membership_epoch()
+        .max(Epoch::new(state.generation, 0));
+    let admission = |(pos, assignment): (&u16, &cluster_state::DriveAssignment)| {
         let admission = Admission {
             drive: DriveId::parse(&assignment.drive).ok(),
-            membership_epoch: epochs[&pos.0].max(generation_start),
+            membership_epoch,
         };
         (*pos, admission)
     };

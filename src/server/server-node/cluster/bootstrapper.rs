@@ -32,20 +32,20 @@ use crate::cluster::messages::{
 use crate::cluster::registry::Registry;
 use crate::cluster::resolved_config::format_addresses;
 use crate::cluster::startup::WaitLogTimer;
-use crate::drives::discovery::{DriveDiscovery, DrivePosition, Topology, random};
+use crate::drives::discovery::{DriveDiscovery, Topology, random};
 
 /// Time limit for a peer's response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time limit for the connection back to a joining node. Part of [`RESPONSE_TIMEOUT`].
 const CALLBACK_TIMEOUT: Duration = Duration::from_secs(2);
-/// Time limit for confirming that the local layouts are current. Below [`RESPONSE_TIMEOUT`].
+/// Time limit for confirming that the local layout is current. Below [`RESPONSE_TIMEOUT`].
 const LAYOUT_TIMEOUT: Duration = Duration::from_secs(1);
 /// Randomized backoff between attempts, so that one of several proposers can finish.
 const BACKOFF_MIN_MS: u64 = 100;
 const BACKOFF_JITTER_MS: u64 = 500;
 
 /// The log message of a node that was started before the deployment knows it.
-pub(crate) const NOT_REGISTERED_HINT: &str = "waiting for this node to be registered; run `sarsen admin layout add` with its drives or, for a new pool, restart the other nodes with it";
+pub(crate) const NOT_REGISTERED_HINT: &str = "waiting for this node to be registered; run `sarsen admin layout add` with its drives, or restart the other nodes with the same arguments";
 
 /// An error in bootstrapping or joining a deployment.
 #[derive(Debug, thiserror::Error)]
@@ -79,10 +79,10 @@ pub(crate) struct Bootstrapper {
     nodes: BTreeMap<NodeId, String>,
     /// The registry until the drives are open.
     registry: Registry,
-    /// The nodes of the first pool. Other nodes do not vote, because they may be expanding a
+    /// The nodes of the first argument. Other nodes do not vote, because they may be expanding a
     /// deployment that they cannot reach yet.
     voters: BTreeSet<NodeId>,
-    /// The configured drives of all nodes, one string per pool.
+    /// The configured drives of all nodes, one string per argument.
     drives: Vec<String>,
     key: JoinKey,
     /// The key of the cluster secret, if this node has one off its drives.
@@ -97,7 +97,7 @@ pub(crate) struct Bootstrapper {
     /// The cluster state, once it is open.
     pub(crate) cluster_state: Mutex<Weak<ClusterState>>,
     /// The drives to report as intact while this node waits to rebuild its other drives.
-    pub(crate) unopened_drives: Vec<DrivePosition>,
+    pub(crate) unopened_drives: Vec<u16>,
 }
 
 /// The outcome of broadcasting a request.
@@ -131,7 +131,7 @@ impl Bootstrapper {
             nodes: node_config.nodes.clone(),
             registry: node_config.registry.clone(),
             voters: node_config.bootstrap_voters(),
-            drives: node_config.drives(),
+            drives: node_config.canonical_arguments(),
             key,
             secret_key,
             token: random()?,
@@ -299,24 +299,24 @@ impl Bootstrapper {
         if caller.deployment != self.hello().deployment {
             return JoinResponse::IntactDrives(Vec::new(), String::new());
         }
-        let layouts = self.encode_current_layouts().await.unwrap_or_default();
+        let layout = self.encode_current_layout().await.unwrap_or_default();
         let topology = self.topology.lock().upgrade();
         let drives =
             topology.map_or_else(|| self.unopened_drives.clone(), |open| open.intact_drives());
-        JoinResponse::IntactDrives(drives, layouts)
+        JoinResponse::IntactDrives(drives, layout)
     }
 
-    /// Returns the layouts as JSON. Omits any that may be outdated, as after a restore.
-    async fn encode_current_layouts(&self) -> Option<String> {
+    /// Returns the layout as JSON, unless it may be outdated, as after a restore.
+    async fn encode_current_layout(&self) -> Option<String> {
         let cluster_state = self.cluster_state.lock().upgrade()?;
         timeout(LAYOUT_TIMEOUT, cluster_state.barrier())
             .await
             .ok()?
             .ok()?;
         let state = cluster_state.view();
-        let mut layouts = state.layouts.clone();
-        layouts.retain(|_, layout| layout.is_confirmed(state.generation));
-        serde_json::to_string(&layouts).ok()
+        serde_json::to_string(&state.layout)
+            .ok()
+            .filter(|_| state.layout.width > 0 && !state.may_lack_drives())
     }
 
     fn confirm_join(&self, token: [u8; 32]) -> JoinResponse {
@@ -340,7 +340,7 @@ impl Bootstrapper {
         } else {
             local.shares_drives(other)
         };
-        if local.deployment.is_some() && (is_tolerated || local.shares_pools(other)) {
+        if local.deployment.is_some() && (is_tolerated || local.is_nested_with(other)) {
             local.drives.clone_from(&other.drives);
         }
         let reason = local.difference(other)?;
@@ -415,7 +415,7 @@ impl Bootstrapper {
         let mut log_timer = WaitLogTimer::new();
         self.is_joining.store(true, Ordering::Release);
         // Stays set if the existing nodes stop, for example to restart with wider arguments.
-        let mut is_newcomer = self.registry.edits > 0;
+        let mut is_newcomer = self.registry.revision > 0;
         loop {
             let mut peer_deployments = BTreeMap::new();
             let mut denials = Vec::new();
@@ -468,7 +468,13 @@ impl Bootstrapper {
                     voters.contains(node) && !has_responded(node)
                 });
                 let responding = voters.iter().filter(|node| has_responded(node)).count();
-                if responding < needed {
+                if is_newcomer && peer_deployments.is_empty() {
+                    tracing::warn!(
+                        unreachable,
+                        "the nodes of an existing deployment no longer respond; start them, or \
+                         restart this node to create a new one"
+                    );
+                } else if responding < needed {
                     tracing::info!(responding, needed, unreachable, "waiting for more nodes");
                 } else {
                     tracing::info!(
@@ -494,23 +500,22 @@ impl Bootstrapper {
         let mut log_timer = WaitLogTimer::new();
         loop {
             let mut intact = BTreeSet::new();
-            let mut layouts = BTreeMap::new();
+            let mut layout = None;
             let on_response = |_, response| {
                 if let JoinResponse::IntactDrives(drives, current) = response {
                     intact.extend(drives);
-                    layouts.append(&mut serde_json::from_str(&current).unwrap_or_default());
+                    layout = serde_json::from_str(&current).ok().or(layout.take());
                 }
                 None::<BootstrapDecision>
             };
             self.broadcast(&JoinRequest::ListIntactDrives, on_response)
                 .await?;
-            let Some(shortage) = discovery.find_source_shortage(&intact, &layouts) else {
+            let Some(shortage) = discovery.find_source_shortage(&intact, layout.as_ref()) else {
                 return Ok(());
             };
             if log_timer.is_due() {
                 tracing::warn!(
-                    pool = shortage.pool + 1,
-                    is_layout_known = layouts.contains_key(&shortage.pool),
+                    is_layout_known = layout.is_some(),
                     intact = shortage.intact,
                     needed = shortage.needed,
                     "too few drives are intact to rebuild this node's lost metadata; start the \

@@ -61,7 +61,7 @@ pub(crate) async fn discard_damage(
     consent: LossConsent,
 ) -> Result<(), LossError> {
     let mut drives = discovery.deployment_drives();
-    drives.retain(|(_, formatted)| formatted.is_standalone());
+    drives.retain(|(_, formatted)| formatted.standalone && !discovery.has_parity());
     for (path, DriveFormat { identity, .. }) in drives {
         let secret = discovery.secret()?;
         let open = |on_damage| {
@@ -166,7 +166,8 @@ async fn find_orphans(
     let mut next = Some(Vec::new());
     while let Some(mut start) = next {
         let bucket = start.first_chunk().map(|id| u64::from_be_bytes(*id));
-        if let Some(known) = bucket.filter(|id| buckets.contains_key(id)) {
+        // The top byte is the namespace.
+        if let Some(known) = bucket.filter(|id| buckets.contains_key(&(id & (u64::MAX >> 8)))) {
             start = known.saturating_add(1).to_be_bytes().to_vec();
         }
         let scan = Scan {
@@ -190,7 +191,7 @@ async fn find_orphans(
                 && record_key.space() == KeySpace::Objects
                 && !buckets.contains_key(&record_key.bucket().as_u64())
             {
-                orphans.insert(record_key);
+                orphans.insert(record_key.in_namespace(0));
             }
         }
         next = page.next;

@@ -6,7 +6,6 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use cluster_state::{ClusterState, FormatLevel};
-use drive::Drive;
 use futures_util::future::BoxFuture;
 use membership::{Membership, NodeHealStatus, NodeStatus};
 use placement::LeaseholderId;
@@ -16,7 +15,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, interval, sleep, timeout};
 
 use crate::cluster::ResolvedConfig;
-use crate::cluster::expansion::pool_fingerprints;
+use crate::cluster::argument_sync::Summary;
 use crate::cluster::node_ca::CaManager;
 use crate::drives::discovery::Topology;
 use crate::drives::status::drive_report;
@@ -37,7 +36,7 @@ pub trait ServingStatus: Send + Sync {
     fn faults(&self) -> Vec<String>;
 
     /// See [`NodeStatus::missing_shards`].
-    fn missing_shards(&self) -> Vec<(u16, usize)>;
+    fn missing_shards(&self) -> usize;
 
     /// Returns the earliest certificate expiry, in seconds since the Unix epoch.
     fn certificate_expiry_s(&self) -> Option<u64>;
@@ -45,7 +44,7 @@ pub trait ServingStatus: Send + Sync {
 
 /// Publishes this node's status through gossip.
 pub struct StatusPublisher {
-    /// The configuration, with permanent node and pool numbers.
+    /// The configuration, with permanent node numbers.
     pub node_config: Arc<ResolvedConfig>,
 
     pub(crate) topology: Arc<Topology>,
@@ -97,6 +96,11 @@ impl StatusPublisher {
             degraded: true,
             ..NodeHealStatus::default()
         };
+        let arguments = Summary::new(
+            &self.topology.arguments,
+            self.topology.registry(),
+            &self.cluster_state.view().layout,
+        );
         self.members.publish(&NodeStatus {
             format_levels: Some(FormatLevel::BASELINE.0..=FormatLevel::NEWEST.0),
             version: release::VERSION.to_owned(),
@@ -113,7 +117,7 @@ impl StatusPublisher {
                 .as_ref()
                 .map(|node| node.missing_shards())
                 .unwrap_or_default(),
-            pools: pool_fingerprints(&self.topology),
+            arguments: serde_json::to_string(&arguments).unwrap_or_default(),
             pinned_drives: self.topology.pinned_drives(),
             released_drives: self.topology.released_drives.lock().clone(),
             drives: self
@@ -135,11 +139,8 @@ impl StatusPublisher {
             ticks.tick().await;
             self.publish();
             let current = self.offline_remote_drives();
-            for (peer, position, reason) in current.difference(&offline) {
-                let handle = self.topology.handles().find(|handle| {
-                    let identity = handle.identity();
-                    (identity.pool, identity.set, identity.drive_index) == *position
-                });
+            for (peer, number, reason) in current.difference(&offline) {
+                let handle = self.topology.drive(*number);
                 let path = handle.and_then(|handle| handle.path().to_str());
                 tracing::warn!(peer, path, reason, "remote drive is offline");
             }
@@ -147,9 +148,9 @@ impl StatusPublisher {
         }
     }
 
-    /// Returns the peer's address, position and reason of each drive that a serving peer reports as
+    /// Returns the peer's address, number and reason of each drive that a serving peer reports as
     /// offline.
-    fn offline_remote_drives(&self) -> BTreeSet<(String, (u16, u16, u8), String)> {
+    fn offline_remote_drives(&self) -> BTreeSet<(String, u16, String)> {
         let mut offline = BTreeSet::new();
         let peers = self
             .members
@@ -159,13 +160,7 @@ impl StatusPublisher {
             let peer = member.status.address;
             let drives = member.status.drives.into_iter();
             let drives = drives.filter(|drive| !drive.offline_reason.is_empty());
-            offline.extend(drives.map(|drive| {
-                (
-                    peer.clone(),
-                    (drive.pool, drive.set, drive.index),
-                    drive.offline_reason,
-                )
-            }));
+            offline.extend(drives.map(|drive| (peer.clone(), drive.number, drive.offline_reason)));
         }
         offline
     }

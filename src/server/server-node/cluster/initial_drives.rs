@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use cluster_state::{ClusterState, Command, CommandError, PositionedDrive, ProposeError, State};
-use drive::{Drive, RebuildState};
+use cluster_state::{ClusterState, Command, CommandError, PositionedDrive, ProposeError};
+use drive::RebuildState;
 use futures_util::TryFutureExt;
+use layout::Layout;
 use membership::{Membership, NodeDriveStatus};
 use tokio::time::{Instant, sleep};
 use types::NodeId;
@@ -13,8 +14,7 @@ use types::NodeId;
 use crate::cluster::resolved_config::format_addresses;
 use crate::cluster::startup::WaitLogTimer;
 use crate::drives::discovery::Topology;
-use crate::drives::initial_layout::initial_layouts;
-use crate::drives::pool_capacity::initial_slot_owners;
+use crate::drives::initial_layout::initial_layout;
 use crate::drives::state_init::{StateInitError, rebuilding_drives};
 use crate::drives::status::counts_toward_quorum;
 
@@ -41,21 +41,25 @@ pub(crate) async fn initialize_deployment(
     publish();
     let started = Instant::now();
     let mut log_timer = WaitLogTimer::new();
+    let mut insufficient = Vec::new();
     while cluster_state.view().deployment.is_empty() {
         let reports: Vec<NodeDriveStatus> = members
             .live_members()
             .flat_map(|member| member.status.drives)
             .collect();
         let drives = quorum_drives(reports.iter());
-        let is_ready = drives.len() == topology.handles().count()
-            || started.elapsed() > LATE_DRIVE_TIMEOUT
-                && has_majority_in_every_row(topology, &drives);
-        if cluster_state.is_leader() && is_ready {
+        let is_due =
+            drives.len() == topology.handles().count() || started.elapsed() > LATE_DRIVE_TIMEOUT;
+        if cluster_state.is_leader() && is_due && drives != insufficient {
+            let layout = Box::new(initial_layout(topology, &reports));
+            if !has_majority_in_every_row(&layout, &drives) {
+                insufficient = drives;
+                continue;
+            }
             let command = Command::Bootstrap {
                 deployment: topology.deployment.to_string(),
                 drives: drives.clone(),
-                slot_owners: initial_slot_owners(topology, &reports),
-                layouts: initial_layouts(topology, &topology.pools(), &reports),
+                layout,
             };
             let leveled = cluster_state.set_initial_format_level(&members.format_levels());
             match leveled.and_then(|_| cluster_state.propose(command)).await {
@@ -77,26 +81,17 @@ pub(crate) async fn initialize_deployment(
 
 /// Returns whether any drive of `node` is missing from `drives`.
 fn has_missing_drives(topology: &Topology, drives: &[PositionedDrive], node: NodeId) -> bool {
-    let handles = topology.handles().filter(|handle| handle.node() == node);
-    let mut positions = handles.map(|handle| handle.identity());
-    positions.any(|pos| {
-        let is_present = |drive: &PositionedDrive| {
-            (drive.pool, drive.set, drive.index) == (pos.pool, pos.set, pos.drive_index)
-        };
-        !drives.iter().any(is_present)
+    topology.handles().any(|handle| {
+        handle.node() == node && drives.iter().all(|drive| drive.number != handle.number())
     })
 }
 
 /// Returns the reported drives that count toward quorum, sorted and deduplicated.
-pub(crate) fn quorum_drives<'a>(
-    reports: impl Iterator<Item = &'a NodeDriveStatus>,
-) -> Vec<PositionedDrive> {
+fn quorum_drives<'a>(reports: impl Iterator<Item = &'a NodeDriveStatus>) -> Vec<PositionedDrive> {
     let drives: BTreeSet<PositionedDrive> = reports
         .filter(|report| counts_toward_quorum(report))
         .map(|report| PositionedDrive {
-            pool: report.pool,
-            set: report.set,
-            index: report.index,
+            number: report.number,
             drive: report.drive.clone(),
         })
         .collect();
@@ -104,15 +99,10 @@ pub(crate) fn quorum_drives<'a>(
 }
 
 /// Returns whether `drives` includes more than half of every row of a new deployment.
-fn has_majority_in_every_row(topology: &Topology, drives: &[PositionedDrive]) -> bool {
-    topology.pool_views(&State::default()).iter().all(|pool| {
-        let present = drives.iter().filter(|drive| drive.pool == pool.number);
-        let present =
-            BTreeSet::from_iter(present.map(|drive| pool.rows.number_of(drive.set, drive.index)));
-        let mut counts = pool
-            .rows
-            .iter()
-            .map(|row| row.count_voters(|drive| present.contains(&drive)));
-        counts.all(|count| 2 * count > pool.classes.standard.drives())
-    })
+fn has_majority_in_every_row(layout: &Layout, drives: &[PositionedDrive]) -> bool {
+    let present = BTreeSet::from_iter(drives.iter().map(|drive| drive.number));
+    layout
+        .rows
+        .iter()
+        .all(|row| 2 * row.voters(|drive| present.contains(&drive)).len() > row.drives.len())
 }

@@ -35,7 +35,8 @@ pub(crate) async fn run(publisher: Arc<StatusPublisher>) {
 /// Returns the nodes with drives for object data. Other nodes may be removed at any time.
 fn active_nodes(topology: &Topology, state: &State) -> BTreeSet<NodeId> {
     let mut nodes = topology.nodes();
-    nodes.retain(|node| state.may_hold_leases(node.as_u64()));
+    // A restored layout may lack all present nodes, and is replaced only after one has started.
+    nodes.retain(|node| state.may_lack_drives() || state.may_hold_leases(node.as_u64()));
     nodes
 }
 

@@ -1,21 +1,22 @@
 //! Puts added drives to use, and moves what a node needs to start off the drives that leave.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use cluster_state::{ClusterState, State};
 use drive::{Drive, Status};
-use layout::DriveRole;
+use layout::{DriveRole, Layout};
 use rpc::RpcServer;
+use server_host::shutdown::ServiceControl;
 use store::Store;
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use types::DriveId;
 
-use crate::cluster::registry::{Registry, write_registry};
-use crate::cluster::registry_sync::commit_registry;
+use crate::cluster::registry::Registry;
+use crate::cluster::registry_sync::{REMOVAL_DELAY, commit_registry, next_registry};
 use crate::cluster::startup::export_drive;
 use crate::drives::discovery::{SecretLocation, Topology, update_shares};
 use crate::drives::drive_handle::{DriveHandle, REMOVED_REASON, close_in_background};
@@ -23,51 +24,34 @@ use crate::drives::drive_handle::{DriveHandle, REMOVED_REASON, close_in_backgrou
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const RETRY_INTERVAL: Duration = Duration::from_secs(20);
 
-/// Writes a registry to the open local drives. Returns whether most of them have it.
+/// Calls [`Topology::store_registry`] on a blocking thread.
 pub(crate) async fn persist_registry(topology: &Arc<Topology>, registry: &Registry) -> bool {
-    let (topology, text) = (Arc::clone(topology), registry.to_json());
-    let written = spawn_blocking(move || {
-        topology.on_open_drives(|_| {
-            let text = text.clone();
-            move |path: &Path| write_registry(path, &text)
-        })
-    });
-    let written = Vec::from_iter(written.await.unwrap_or_default().into_iter().flatten());
-    2 * written.iter().filter(|written| **written).count() > written.len()
+    let (topology, registry) = (Arc::clone(topology), registry.clone());
+    spawn_blocking(move || topology.store_registry(&registry))
+        .await
+        .unwrap_or(false)
 }
 
 /// Returns whether a drive is drained or lost, and no slot needs it.
-fn is_vacated(state: &State, pool: u16, drive: u16) -> bool {
-    state.layouts.get(&pool).is_some_and(|layout| {
-        let is_lost = layout.drive(drive).is_some_and(|entry| entry.is_lost);
-        layout.is_drained(drive) || is_lost && !layout.rows.iter().any(|row| row.depends_on(drive))
-    })
+fn is_vacated(layout: &Layout, drive: u16) -> bool {
+    let is_lost = layout.drive(drive).is_some_and(|entry| entry.is_lost);
+    layout.is_drained(drive) || is_lost && !layout.needs_drive(drive)
 }
 
 /// Returns the drives that should store a node's cluster state: those in use, or else its spares.
 /// A node that leaves as a whole keeps all of them.
-fn choose_members(state: &State, usable: Vec<(u16, u16)>) -> Vec<(u16, u16)> {
+fn choose_members(layout: &Layout, usable: Vec<u16>) -> Vec<u16> {
     let mut staying = usable.clone();
-    staying.retain(|(pool, drive)| {
-        !state.pools.is_decommissioned(*pool) && !is_vacated(state, *pool, *drive)
-    });
+    staying.retain(|drive| !is_vacated(layout, *drive));
     let mut in_use = staying.clone();
-    in_use.retain(|(pool, drive)| {
-        let entry = state
-            .layouts
-            .get(pool)
-            .and_then(|layout| layout.drive(*drive));
-        entry.is_none_or(|entry| entry.role != DriveRole::Spare)
+    in_use.retain(|drive| {
+        layout
+            .drive(*drive)
+            .is_none_or(|entry| entry.role != DriveRole::Spare)
     });
-    // A pending pool may be omitted at the next start.
-    let has_active_pool = |drives: &Vec<(u16, u16)>| {
-        drives
-            .iter()
-            .any(|(pool, _)| state.layouts.contains_key(pool))
-    };
     [in_use, staying]
         .into_iter()
-        .find(has_active_pool)
+        .find(|drives| !drives.is_empty())
         .unwrap_or(usable)
 }
 
@@ -76,8 +60,8 @@ fn choose_members(state: &State, usable: Vec<(u16, u16)>) -> Vec<(u16, u16)> {
 struct Target {
     registry: (u64, u64),
     open: Vec<DriveId>,
-    /// The pool and number of the drives for the cluster state and the shares of the secret.
-    members: Vec<(u16, u16)>,
+    /// The drives for the cluster state and the shares of the secret.
+    members: Vec<u16>,
 }
 
 /// Keeps the store, the RPC server and the local drives in line with the topology.
@@ -87,9 +71,7 @@ pub(crate) struct DriveSync {
     store: Arc<Store>,
     /// `None` in a single-node deployment.
     host: Option<Arc<RpcServer>>,
-    attached: BTreeSet<(u16, u16)>,
-    /// False on a single node for as long as its arguments must list all drives.
-    persists_registry: bool,
+    attached: BTreeSet<u16>,
     /// The last target, and when to retry it if it was not reached.
     last: Option<(Target, Option<Instant>)>,
 }
@@ -106,7 +88,6 @@ impl DriveSync {
             topology: Arc::clone(topology),
             cluster_state: Arc::clone(cluster_state),
             store: Arc::clone(store),
-            persists_registry: host.is_some() || topology.registry().revision > 0,
             host,
             attached: BTreeSet::new(),
             last: None,
@@ -115,25 +96,43 @@ impl DriveSync {
         this
     }
 
-    /// Returns when the cluster state closes.
-    pub(crate) async fn run(mut self) {
+    /// Returns when the cluster state closes. Restarts the node when it gains its first peer, or loses
+    /// its last.
+    pub(crate) async fn run(mut self, control: Arc<ServiceControl>) {
         let mut changes = self.cluster_state.watch_applied();
         let mut seen = String::new();
-        let mut committed = (0, 0);
+        let mut committed = Registry::default();
         loop {
             let state = self.cluster_state.view();
             if state.registry != seen {
                 seen.clone_from(&state.registry);
-                let registry = Registry::parse(&seen).unwrap_or_default();
-                committed = registry.version();
+                committed = Registry::parse(&seen).unwrap_or_default();
                 if self.host.is_none() {
-                    self.topology.apply_registry(registry);
+                    self.topology.apply_registry(committed.clone());
                 }
             }
             self.attach_new_drives();
             self.update_local_drives(&state).await;
-            if committed < self.topology.registry().version() {
-                commit_registry(&self.cluster_state, &self.topology, None).await;
+            if let Err(error) = self.cluster_state.refresh_mirror().await {
+                tracing::debug!(%error, "failed to record which drives hold the cluster state");
+            }
+            let has_parity = self.topology.registry().code.parity > 0;
+            self.topology
+                .options
+                .has_parity
+                .store(has_parity, Ordering::Relaxed);
+            if self.prepare_mode_change().await {
+                return control.restart_unless_stopping();
+            }
+            if !self.cluster_state.is_read_only()
+                && let Some(next) = next_registry(
+                    &committed,
+                    &state,
+                    &self.topology,
+                    self.cluster_state.is_leader(),
+                )
+            {
+                commit_registry(&self.cluster_state, &state, &next).await;
             }
             if let Ok(Err(_)) = timeout(POLL_INTERVAL, changes.changed()).await {
                 return;
@@ -141,31 +140,48 @@ impl DriveSync {
         }
     }
 
+    /// Returns whether a restart would turn a single node into a cluster node, or the reverse.
+    async fn prepare_mode_change(&self) -> bool {
+        let is_single = self.topology.is_single_node();
+        if is_single == self.host.is_none()
+            || self.cluster_state.voters().len() > 1
+            || !persist_registry(&self.topology, self.topology.registry()).await
+        {
+            return false;
+        }
+        if is_single {
+            tracing::warn!("all other nodes were removed; restarting as a single node");
+            // They must first learn of their removal, and leave the Raft group.
+            sleep(REMOVAL_DELAY).await;
+        } else {
+            tracing::warn!("other nodes were added; restarting as a cluster node");
+        }
+        true
+    }
+
     fn attach_new_drives(&mut self) {
-        for ((pool, drive), handle) in self.topology.numbered_drives() {
-            if handle.is_removed() || !self.attached.insert((pool, drive)) {
+        for (drive, handle) in (0..).zip(self.topology.all_handles()) {
+            if handle.is_removed() || !self.attached.insert(drive) {
                 continue;
             }
-            self.store
-                .attach_drive(pool, drive, Arc::clone(handle) as _);
+            self.store.attach_drive(drive, Arc::clone(handle) as _);
             if let Some(host) = &self.host
                 && handle.node() == self.topology.node_id
-                && let Some(exported) = self.store.export_drive(pool, drive)
             {
-                export_drive(host, exported);
+                export_drive(host, self.store.export_drive(drive));
             }
         }
     }
 
     /// Returns this node's drives, including those that were removed since it started.
-    fn local_drives(&self) -> impl Iterator<Item = ((u16, u16), &Arc<DriveHandle>)> {
-        self.topology
-            .numbered_drives()
+    fn local_drives(&self) -> impl Iterator<Item = (u16, &Arc<DriveHandle>)> {
+        (0..)
+            .zip(self.topology.all_handles())
             .filter(|(_, handle)| handle.node() == self.topology.node_id)
     }
 
     /// Returns the members of the mirror, and the drives that are ready to become one.
-    fn usable_drives(&self) -> Vec<(u16, u16)> {
+    fn usable_drives(&self) -> Vec<u16> {
         let usable = self.local_drives().filter(|(_, handle)| {
             !handle.is_removed() && (handle.stores_state() || handle.status() == Status::Online)
         });
@@ -178,26 +194,21 @@ impl DriveSync {
         let target = Target {
             registry: registry.version(),
             open: open.map(|drive| drive.identity().drive).collect(),
-            members: choose_members(state, self.usable_drives()),
+            members: choose_members(&state.layout, self.usable_drives()),
         };
         if self.last.as_ref().is_some_and(|(last, retry_at)| {
             *last == target && retry_at.is_none_or(|at| Instant::now() < at)
         }) {
             return;
         }
-        let has_vacated = self
-            .local_drives()
-            .any(|((pool, drive), _)| is_vacated(state, pool, drive));
-        self.persists_registry |= registry.edits > 0 || has_vacated;
         self.topology
             .released_drives
             .lock()
             .retain(|drive| !target.members.contains(drive));
         // This comes first, because the next start does not open the drives that the registry omits.
         let has_moved = self.move_cluster_state(&target.members).await;
-        let is_persisted = !self.persists_registry
-            || registry.revision == 0
-            || persist_registry(&self.topology, registry).await;
+        let is_persisted =
+            registry.revision == 0 || persist_registry(&self.topology, registry).await;
         let released = Vec::from_iter(
             self.local_drives()
                 .filter(|(_, handle)| !handle.stores_state()),
@@ -205,7 +216,7 @@ impl DriveSync {
         let is_done = has_moved
             && is_persisted
             && (!matches!(self.topology.secret_location, SecretLocation::Shares)
-                || update_shares(&self.topology, &self.cluster_state).await);
+                || update_shares(&self.topology).await);
         if is_done {
             *self.topology.released_drives.lock() =
                 released.iter().map(|(drive, _)| *drive).collect();
@@ -219,7 +230,7 @@ impl DriveSync {
         self.last = Some((target, (!is_done).then(|| Instant::now() + RETRY_INTERVAL)));
     }
 
-    async fn move_cluster_state(&self, members: &[(u16, u16)]) -> bool {
+    async fn move_cluster_state(&self, members: &[u16]) -> bool {
         let is_unchanged = self
             .local_drives()
             .all(|(drive, handle)| handle.stores_state() == members.contains(&drive));
@@ -230,8 +241,7 @@ impl DriveSync {
             .local_drives()
             .filter(|(drive, _)| members.contains(drive));
         let drives = Vec::from_iter(drives.map(|(_, handle)| Arc::clone(handle) as Arc<dyn Drive>));
-        let pools = self.local_drives().map(|((pool, _), _)| pool).collect();
-        if let Err(error) = self.cluster_state.set_mirror_drives(drives, pools).await {
+        if let Err(error) = self.cluster_state.set_mirror_drives(drives).await {
             if !is_unchanged {
                 tracing::warn!(%error, "failed to move the cluster state between this node's drives; will retry");
             }
@@ -246,13 +256,13 @@ impl DriveSync {
 
 #[cfg(test)]
 mod tests {
-    use layout::{DriveEntry, Layout};
+    use layout::DriveEntry;
 
     use super::*;
 
     #[test]
     fn cluster_state_prefers_used_drives_to_spares_and_those_to_vacated_ones() {
-        let mut layout = Layout::new(2, [1, 1]);
+        let mut layout = Layout::new(2, 1, [1, 1]);
         layout.drives[1].role = DriveRole::Draining;
         let empty = [
             (DriveRole::Spare, false),
@@ -266,12 +276,11 @@ mod tests {
                 is_lost,
                 ..DriveEntry::default()
             }));
-        let mut state = State::default();
-        state.layouts.insert(0, layout.into());
-        let drives =
-            |numbers: std::ops::Range<u16>| Vec::from_iter(numbers.map(|drive| (0, drive)));
         for (usable, members) in [(0..5, 0..2), (2..5, 2..3), (3..5, 3..5)] {
-            assert_eq!(choose_members(&state, drives(usable)), drives(members));
+            assert_eq!(
+                choose_members(&layout, usable.collect()),
+                Vec::from_iter(members)
+            );
         }
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! Decisions and ballots are also stored, as JSON, in the acceptor state.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use cluster_state::{CaVersion, NodeCa};
@@ -13,7 +14,6 @@ use serde::{Deserialize, Serialize};
 use types::{DeploymentId, NodeId};
 
 use crate::cluster::join_log::Denial;
-use crate::drives::discovery::DrivePosition;
 
 /// The value that the nodes of a new deployment agree on. Not `Debug`, because it holds the secret.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -21,7 +21,7 @@ pub(crate) struct BootstrapDecision {
     deployment: [u8; 16],
     /// The cluster secret.
     pub(crate) secret: [u8; 32],
-    /// The serialized registry, if node and pool numbers have been assigned.
+    /// The serialized registry, once the drives are formatted.
     pub(crate) registry: String,
     /// The responder's node CA, so that a joining node never trusts a retired one.
     pub(crate) node_ca: NodeCa,
@@ -54,7 +54,7 @@ impl From<BootstrapDecision> for bootstrap::ProposerAction<BootstrapDecision> {
 pub(crate) struct Hello {
     /// The sender's node ID.
     pub(crate) from: u64,
-    /// The configured drives of all nodes, one string per pool.
+    /// The configured drives of all nodes, one string per argument.
     pub(crate) drives: Vec<String>,
     /// The sender's clock, in milliseconds since the Unix epoch.
     pub(crate) clock_ms: u64,
@@ -63,24 +63,24 @@ pub(crate) struct Hello {
 }
 
 impl Hello {
-    /// Returns whether one pool list contains the other, as it does while pools are added or
+    fn urls(&self) -> BTreeSet<&str> {
+        self.drives
+            .iter()
+            .flat_map(|argument| argument.split(' '))
+            .filter(|word| *word != "|")
+            .collect()
+    }
+
+    /// Returns whether one drive list contains the other, as it does while drives are added or
     /// removed.
-    pub(crate) fn shares_pools(&self, other: &Self) -> bool {
-        let is_subset =
-            |one: &Self, other: &Self| one.drives.iter().all(|drive| other.drives.contains(drive));
-        is_subset(self, other) || is_subset(other, self)
+    pub(crate) fn is_nested_with(&self, other: &Self) -> bool {
+        let (own, other) = (self.urls(), other.urls());
+        own.is_subset(&other) || other.is_subset(&own)
     }
 
     /// Returns whether both lists have a drive in common.
     pub(crate) fn shares_drives(&self, other: &Self) -> bool {
-        let own = std::collections::BTreeSet::from_iter(
-            self.drives.iter().flat_map(|pool| pool.split(' ')),
-        );
-        other
-            .drives
-            .iter()
-            .flat_map(|pool| pool.split(' '))
-            .any(|drive| drive.contains("://") && own.contains(drive))
+        !self.urls().is_disjoint(&other.urls())
     }
 
     /// Describes how `other` is incompatible, as a phrase that follows its node's name.
@@ -162,8 +162,8 @@ pub(crate) enum JoinResponse {
     Joining,
     /// To [`JoinRequest::ConfirmJoin`]: the token is this node's, but another peer responded first.
     Joined,
-    /// To [`JoinRequest::ListIntactDrives`], with the current layouts as JSON if they are known.
-    IntactDrives(Vec<DrivePosition>, String),
+    /// To [`JoinRequest::ListIntactDrives`], with the current layout as JSON if it is known.
+    IntactDrives(Vec<u16>, String),
 }
 
 /// The serialized form of a Paxos ballot, with the same ordering.
@@ -285,9 +285,8 @@ convert_oneof!(JoinResponse => pb::JoinResponse, pb::join_response::Kind {
     Denied(reason, deployment) => Denied(pb::Denial { reason, deployment }),
     Joining => Joining(Empty {}),
     Joined => Joined(Empty {}),
-    IntactDrives(drives, layouts) => IntactDrives(pb::IntactDrives { drives, layouts }),
+    IntactDrives(drives, layout) => IntactDrives(pb::IntactDrives { drives, layout }),
 });
-convert_struct!(DrivePosition => pb::DrivePosition { pool, set, index });
 convert_struct!(JoinMessage => pb::JoinMessage { hello, request, address, token });
 convert_struct!(Hello => pb::Hello { from, drives, clock_ms, deployment });
 convert_struct!(BootstrapDecision => pb::Decision { deployment, secret, registry, node_ca });
@@ -342,7 +341,7 @@ mod tests {
     }
 
     #[test]
-    fn pool_lists_are_compatible_if_one_contains_the_other() {
+    fn drive_lists_are_compatible_if_one_contains_the_other() {
         let table = [
             ("a b", "a b", true),
             ("a", "a b", true),
@@ -351,7 +350,7 @@ mod tests {
             ("a", "b", false),
         ];
         for (local, other, expected) in table {
-            let shares = hello(local, 0).shares_pools(&hello(other, 0));
+            let shares = hello(local, 0).is_nested_with(&hello(other, 0));
             assert_eq!(shares, expected, "{local}, {other}");
         }
     }

@@ -33,14 +33,10 @@ const JOIN_DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// Writes requests for the cluster secret to the audit log, including those during startup.
 pub fn audit_joins(
-    acceptor: Option<Arc<PeerAcceptor>>,
+    acceptor: Arc<PeerAcceptor>,
     sinks: Arc<RequestSinks>,
 ) -> BoxFuture<'static, ()> {
-    Box::pin(async move {
-        if let Some(acceptor) = acceptor {
-            acceptor.join_log.forward_to(&sinks.audit).await;
-        }
-    })
+    Box::pin(async move { acceptor.join_log.forward_to(&sinks.audit).await })
 }
 
 /// Accepts connections from other nodes: join handshakes at first, and RPC once the CA is loaded.
@@ -194,7 +190,7 @@ impl AlpnHandler for PeerAcceptor {
     fn tls_config(&self, protocol: &[u8]) -> Option<Arc<ServerConfig>> {
         match protocol {
             NODE_ALPN => self.host.get().map(|(_, ca)| ca.credentials().server()),
-            JOIN_ALPN => self.bootstrapper.get().map(|_| Arc::clone(&self.join_tls)),
+            JOIN_ALPN => Some(Arc::clone(&self.join_tls)),
             _ => None,
         }
     }
@@ -234,7 +230,10 @@ impl AlpnHandler for PeerAcceptor {
         let from = peer_address(&stream);
         Box::pin(async move {
             let Some(bootstrapper) = bootstrapper else {
-                return;
+                // This is a single node, or one that is starting. Empty nodes would take a refused
+                // connection for an offline peer, and create a second deployment.
+                let _ = rpc::join::serve_request(&mut stream, &[], async |_, _| Vec::new()).await;
+                return rpc::join::reject_not_ready(stream).await;
             };
             auth_failures.delay_handshake(from, JOIN_DELAY_MAX).await;
             let keys = match (root, unpresented) {

@@ -3,7 +3,7 @@
 //! Starts a new Raft group from a backup, or from the node's own replica. This is needed after a
 //! majority of the nodes is permanently lost, or too many drives have lost acknowledged writes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -27,22 +27,12 @@ use crate::cluster::data_loss::{self, LossError};
 
 use crate::cluster::node_ca::CaManager;
 use crate::cluster::{RaftRpcClient, ResolvedConfig};
-use crate::drives::discovery::{
-    DiscoveryError, DriveDiscovery, Topology, accept_stale_drive, discover, has_fewer_pools,
-    persist_pools,
-};
+use crate::drives::discovery::{DiscoveryError, DriveDiscovery, Topology, accept_stale_drive};
 use crate::drives::offline_drive::OfflineDrive;
-use crate::drives::state_init::{
-    StateInitError, check_pools, is_accepted_stale, most_drives_rebuilding,
-};
+use crate::drives::state_init::{StateInitError, is_accepted_stale, most_drives_rebuilding};
 
 /// Time limit for probing whether a peer is running.
 const PEER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Searching both pools is not the default: if one was lost with the majority, the other would
-/// become unavailable too.
-const MISSED_RELOCATION_NOTICE: &str = "Objects that moved to another pool while this node was offline will not be found, and \
-     reappear if they are deleted. If there may be any, take a backup once this node is running \
-     and `restore` it before clients reconnect.\n";
 
 /// An error that stopped a recovery or restore.
 #[derive(Debug, thiserror::Error)]
@@ -108,7 +98,7 @@ pub enum RecoverError {
     /// The drives could not be opened.
     #[error(transparent)]
     Discovery(#[from] DiscoveryError),
-    /// The configured pools do not match the cluster state.
+    /// A stale drive could not be accepted.
     #[error(transparent)]
     StateInit(#[from] StateInitError),
     /// Logging could not be initialized.
@@ -140,7 +130,7 @@ pub fn recover(
         let node = StoppedNode::open(&node_config, discovery, consent).await?;
         let recovered = match recovery {
             RecoveryMode::AcceptStaleDrives => node.accept_stale_drives().await,
-            RecoveryMode::Normal | RecoveryMode::SearchBothPools => node.recover(recovery).await,
+            RecoveryMode::Normal => node.recover().await,
         };
         node.topology.close().await;
         recovered
@@ -193,8 +183,7 @@ async fn discover_node(config: &Config) -> Result<(ResolvedConfig, DriveDiscover
     logging::start(&config.output, &LogBuffer::new())?;
     let configured_id = find_local_node(&config.nodes, &config.address, &interfaces()).await?;
     let node_config = ResolvedConfig::load(config, configured_id)?;
-    let mut discovery = discover(&node_config.config, node_config.node_id)?;
-    discovery.registry.clone_from(&node_config.registry);
+    let mut discovery = node_config.discover()?;
     discovery.disable_formatting();
     discovery.keys = None;
     Ok((node_config, discovery))
@@ -290,7 +279,7 @@ impl StoppedNode {
         self.peers.get(&node).cloned().unwrap_or_default()
     }
 
-    async fn recover(&self, recovery: RecoveryMode) -> Result<String, RecoverError> {
+    async fn recover(&self) -> Result<String, RecoverError> {
         let local_state =
             LocalRaftState::read(self.topology.drives(), &self.topology.secret).await?;
         let check = local_state.check_recovery(self.node_id, &self.query_peers().await);
@@ -301,19 +290,13 @@ impl StoppedNode {
             _ => error.into(),
         })?;
         let mut state = State::clone(&local_state.state());
-        let pools: BTreeSet<u16> = self.topology.sets().iter().map(|set| set.id.0).collect();
-        let pool_notice = match recovery {
-            RecoveryMode::Normal if pools.len() > 1 => MISSED_RELOCATION_NOTICE,
-            RecoveryMode::Normal => "",
-            _ => self.search_both_pools(&mut state)?,
-        };
         let expiry_notice = describe_disabled_rules(&state.disable_expiry());
         let buckets = state.buckets.len();
         let generation = self.start_generation(Ok(local_state), state).await?;
         Ok(format!(
             "Recovered the cluster state on this node as generation {generation}. Buckets: \
              {buckets}.\nChanges to buckets, settings and credentials that had not reached this \
-             node are lost.\n{pool_notice}{expiry_notice}Start this node as usual, then the \
+             node are lost.\n{expiry_notice}Start this node as usual, then the \
              others. They join it with either old or new drives.\n"
         ))
     }
@@ -340,7 +323,6 @@ impl StoppedNode {
             assignment.accept_stale = true;
         }
         let expiry_notice = describe_disabled_rules(&state.disable_expiry());
-        let pool_notice = self.search_both_pools(&mut state)?;
         let generation = self
             .start_generation(Ok(local_state), state.clone())
             .await?;
@@ -357,7 +339,7 @@ impl StoppedNode {
             "Recovered the cluster state on this node as generation {generation}, and accepted \
              all drives as they are. Buckets: {}.\nRecent changes that only some drives hold may \
              be lost or undone. `sarsen admin heal` lists lost objects.\n\
-             {pool_notice}{expiry_notice}{}",
+             {expiry_notice}{}",
             state.buckets.len(),
             self.next_steps()
         ))
@@ -372,22 +354,6 @@ impl StoppedNode {
         } else {
             "Start this node as usual.\n"
         }
-    }
-
-    /// Makes lookups search both pools, because slots may have relocated since `state` was current.
-    /// Returns a warning if there are too many pools for that.
-    fn search_both_pools(&self, state: &mut State) -> Result<&'static str, RecoverError> {
-        check_pools(state, &self.topology)?;
-        let configured = self.topology.sets().iter().map(|set| set.id.0);
-        // Other nodes may be running without a decommissioned pool.
-        let is_used = |pool: &u16| state.has_pool(*pool) && !state.pools.is_decommissioned(*pool);
-        let pools = configured.filter(is_used).collect();
-        Ok(if state.pools.search_both_pools(&pools) {
-            ""
-        } else {
-            "There are more than two pools: objects that moved between them after this \
-                 state was saved will not be found.\n"
-        })
     }
 
     /// Restores a backup that ends with the entry at `index`.
@@ -422,18 +388,13 @@ impl StoppedNode {
         let ca_notice = self.describe_restored_ca(&backup, &local_state);
         let mut state = backup.merge_for_restore(&known);
         let expiry_notice = describe_disabled_rules(&state.disable_expiry());
-        let pool_notice = if is_known && self.peers.is_empty() {
-            ""
-        } else {
-            self.search_both_pools(&mut state)?
-        };
         let buckets = state.buckets.len();
         let generation = self.start_generation(local_state, state).await?;
         Ok(format!(
             "Restored the cluster state on this node as generation {generation}. Buckets: \
              {buckets}.\n{bucket_notice}\nSettings and credentials are those of the \
              backup.\nNewer built-in master keys are taken from each node's drives when it \
-             starts.\n{ca_notice}{pool_notice}{expiry_notice}{}",
+             starts.\n{ca_notice}{expiry_notice}{}",
             self.next_steps()
         ))
     }
@@ -475,9 +436,6 @@ impl StoppedNode {
     }
 
     /// Writes `state` as the start of a new generation, and returns its number.
-    ///
-    /// Also records the configured pools, so that the next start does not wait for the drives of
-    /// omitted ones.
     async fn start_generation(
         &self,
         local_state: Result<LocalRaftState, cluster_state::Error>,
@@ -485,10 +443,6 @@ impl StoppedNode {
     ) -> Result<u16, RecoverError> {
         state.node_ca = self.newest_ca(&state, &local_state);
         state.merge_key_versions(&self.topology.persisted_key_versions());
-        let has_fewer = has_fewer_pools(&self.topology).await;
-        if has_fewer {
-            check_pools(&state, &self.topology)?;
-        }
         let previous = local_state.as_ref().ok().map(LocalRaftState::state);
         data_loss::confirm_buckets(&self.topology, previous.as_deref(), &state, self.consent)
             .await?;
@@ -506,10 +460,6 @@ impl StoppedNode {
             .await?;
         if let Err(error) = self.topology.reset_position() {
             tracing::warn!(%error, "failed to remove the Raft position from the state directory");
-        }
-        if has_fewer {
-            let persisted = persist_pools(&self.topology).await;
-            persisted.map_err(StateInitError::from)?;
         }
         Ok(generation)
     }
@@ -543,7 +493,7 @@ mod tests {
         let variables = BTreeMap::from([("SARSEN_DEV".to_owned(), "on".to_owned())]);
         let config = load(command.into_iter().chain(drives), &variables).unwrap();
         let place = ResolvedConfig::load(&config, NodeId::new(1)).unwrap();
-        let discovery = discover(&place.config, place.node_id).unwrap();
+        let discovery = place.discover().unwrap();
         StoppedNode::open(&place, discovery, LossConsent::Prompt)
             .await
             .unwrap()
@@ -591,13 +541,15 @@ mod tests {
 
     /// An unreadable replica must not be discarded before the command is rejected.
     #[tokio::test(flavor = "multi_thread")]
-    async fn restore_rejected_for_missing_pool_changes_nothing() {
+    async fn unconfirmed_restore_changes_nothing() {
+        if io::IsTerminal::is_terminal(&io::stdin()) {
+            // The command would wait for input.
+            return;
+        }
         let dir = tempfile::tempdir().unwrap();
         let node = TestNode::start(dir.path()).await;
-        let mut backup = State::clone(&node.cluster_state.view());
+        let backup = State::clone(&node.cluster_state.view());
         node.stop().await;
-        let assignment = backup.assignments[&(0, 0, 0)].clone();
-        backup.assignments.insert((1, 0, 0), assignment);
         let stopped = open_stopped(dir.path()).await;
         let drives = stopped.topology.drives();
         let raft_prefix = Bytes::from_static(b"raft/");
@@ -611,8 +563,7 @@ mod tests {
                 .await
                 .unwrap()
                 .into_iter();
-            let mut writes: Vec<_> = records.map(|(key, _)| write(key, &[7; 99])).collect();
-            writes.push(write(Bytes::from_static(b"pools"), &[0, 0, 0, 1]));
+            let writes = records.map(|(key, _)| write(key, &[7; 99])).collect();
             drive.meta_write(writes).await.unwrap();
         }
         let before = drives[0].meta_scan(raft_prefix.clone()).await.unwrap();
@@ -620,10 +571,7 @@ mod tests {
         assert!(read.is_err());
         let error = stopped.restore(1, backup).await.unwrap_err();
         assert!(
-            matches!(
-                error,
-                RecoverError::StateInit(StateInitError::PoolNotConfigured(1))
-            ),
+            matches!(error, RecoverError::Loss(LossError::NotConfirmed)),
             "{error}"
         );
         assert_eq!(drives[0].meta_scan(raft_prefix).await.unwrap(), before);

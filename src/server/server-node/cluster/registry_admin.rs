@@ -1,15 +1,15 @@
 //! The operator's commands that add and remove drives and nodes (decision 0104).
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
 
-use cluster_state::{Command, PoolChange, ProposeError, RegistryUpdate, State};
+use cluster_state::{Command, ProposeError, RegistryUpdate, State};
 use futures_util::future::BoxFuture;
-use layout::{DriveEntry, DriveRole, Labels, Layout, LayoutChange};
+use layout::{DriveEntry, DriveRole, Labels, LayoutChange};
 use membership::Member;
-use server_config::parse_endpoints;
+use server_config::{NodeAddress, parse_endpoints};
 
-use crate::cluster::registry::Registry;
+use crate::cluster::growth;
+use crate::cluster::registry::{Argument, DriveGroup, Registry};
 use crate::cluster::startup::poll_briefly;
 use crate::local_node::LocalNode;
 use crate::node_admin_client::NodeAdminClient;
@@ -33,36 +33,39 @@ pub enum RegistryError {
 
 /// Registers spare or witness drives, and returns their numbers. Repeating a request is safe.
 ///
+/// A single node restarts if it gains peers. It needs `own_address` for that, unless its arguments
+/// are URLs.
+///
 /// # Errors
 ///
-/// Fails if an endpoint is malformed or conflicts with a drive, or while a pool is being added.
+/// Fails if an endpoint is malformed or conflicts with a drive.
 pub fn add_endpoints<'a>(
     node: &'a LocalNode,
-    pool: u16,
     endpoints: &'a [String],
     labels: Labels,
     role: DriveRole,
+    own_address: Option<&'a str>,
 ) -> BoxFuture<'a, Result<Vec<u16>, RegistryError>> {
     Box::pin(async move {
-        let endpoints = parse(node, endpoints).map_err(RegistryError::Invalid)?;
+        let own = growth::own_address(node, own_address).map_err(RegistryError::Invalid)?;
+        let arguments = parse(own.as_ref(), endpoints).map_err(RegistryError::Invalid)?;
         // A new deployment commits its first registry just after startup.
         poll_briefly(|| !node.cluster_state.view().registry.is_empty()).await;
         let state = node.cluster_state.view();
-        let (registry, layout) = read(node, &state, pool)?;
-        // The nodes of a pending pool use the next free numbers.
-        let configured = live_peers(node).flat_map(|peer| peer.status.pools.into_keys());
-        if configured
-            .chain(node.topology.pools())
-            .any(|pool| registry.endpoints(pool).is_empty())
-        {
-            return Err(RegistryError::Busy(
-                "a pool is being added; restart all nodes with it, or without it".to_owned(),
-            ));
+        let (mut registry, layout) = (read_registry(node, &state)?, &state.layout);
+        if let Some(own) = own.filter(|_| node.admin_client.is_none()) {
+            growth::check_new_peers(node, &own, &arguments)
+                .await
+                .map_err(RegistryError::Invalid)?;
+            registry.set_address(node.topology.node_id.as_u64(), &own.to_string());
         }
         let (registry, added) = registry
-            .with_added(pool, &endpoints)
+            .with_added(&arguments)
             .map_err(RegistryError::Invalid)?;
-        for (&(drive, owner), (address, path)) in added.iter().zip(&endpoints) {
+        for (&(drive, owner), (address, path)) in added
+            .iter()
+            .zip(arguments.iter().flat_map(|argument| &argument.drives))
+        {
             let invalid =
                 |problem| RegistryError::Invalid(format!("{address}{}: {problem}", path.display()));
             let inherited = state.node_labels(owner).unwrap_or(&labels);
@@ -82,31 +85,43 @@ pub fn add_endpoints<'a>(
                 }
             }
         }
-        // This includes any drives that a restore has kept only in the registry.
-        let new = registry
-            .endpoints(pool)
-            .into_iter()
-            .skip(layout.drives.len())
-            .map(|drive| drive.node.as_u64());
-        let drives = Vec::from_iter(new.map(|node| DriveEntry {
-            node,
-            labels: state.node_labels(node).unwrap_or(&labels).clone(),
-            role,
-            is_lost: false,
-        }));
-        if !drives.is_empty() {
-            let first = u16::try_from(layout.drives.len()).unwrap_or(u16::MAX);
-            commit(
-                node,
-                &state,
-                &registry,
-                pool,
-                LayoutChange::AddDrives { first, drives },
-            )
-            .await?;
-        }
+        commit_additions(node, &state, &registry, &labels, role).await?;
         Ok(added.into_iter().map(|(drive, _)| drive).collect())
     })
+}
+
+/// Commits `registry`, and adds the drives to the layout that only it has. This includes any that a
+/// restore has dropped from the layout. `labels` applies to new nodes.
+pub(super) async fn commit_additions(
+    node: &LocalNode,
+    state: &State,
+    registry: &Registry,
+    labels: &Labels,
+    role: DriveRole,
+) -> Result<(), RegistryError> {
+    let first = state.layout.drives.len();
+    let owners = registry
+        .endpoints()
+        .into_iter()
+        .skip(first)
+        .map(|drive| drive.node.as_u64());
+    let drives = Vec::from_iter(owners.map(|node| DriveEntry {
+        node,
+        labels: state.node_labels(node).unwrap_or(labels).clone(),
+        role,
+        is_lost: false,
+    }));
+    if drives.is_empty() {
+        return Ok(());
+    }
+    let first = u16::try_from(first).unwrap_or(u16::MAX);
+    commit(
+        node,
+        state,
+        registry,
+        LayoutChange::AddDrives { first, drives },
+    )
+    .await
 }
 
 /// Removes drives for good, and with them the nodes that have no others.
@@ -117,17 +132,16 @@ pub fn add_endpoints<'a>(
 /// would lose its quorum.
 pub fn remove_drives<'a>(
     node: &'a LocalNode,
-    pool: u16,
     drives: &'a BTreeSet<u16>,
     are_destroyed: bool,
 ) -> BoxFuture<'a, Result<(), RegistryError>> {
     Box::pin(async move {
         let state = node.cluster_state.view();
-        let (registry, layout) = read(node, &state, pool)?;
+        let (registry, layout) = (read_registry(node, &state)?, &state.layout);
         let registry = registry
-            .with_removed(pool, drives)
+            .with_removed(drives)
             .map_err(RegistryError::Invalid)?;
-        for (drive, cause) in pinned_drives(node, pool) {
+        for (drive, cause) in pinned_drives(node) {
             let stays = |entry: &DriveEntry| !registry.removed_nodes.contains(&entry.node);
             if drives.contains(&drive) && layout.drive(drive).is_some_and(stays) {
                 return Err(RegistryError::Invalid(format!(
@@ -135,17 +149,14 @@ pub fn remove_drives<'a>(
                 )));
             }
         }
-        let is_needed =
-            |drive: &u16| layout.is_drained(*drive) && !is_safe_to_unplug(node, pool, *drive);
+        let is_needed = |drive: &u16| layout.is_drained(*drive) && !is_safe_to_unplug(node, *drive);
         if !are_destroyed && drives.iter().any(is_needed) {
             return Err(RegistryError::Busy("a drive may still hold cluster state; start its node, and wait until `sarsen admin layout status` reports it as safe to unplug".to_owned()));
         }
         // A removed drive is never opened again, so a mistake here could not be undone.
-        let data_shards = node
-            .store
-            .classes(pool)
-            .map_or(usize::MAX, |classes| classes.standard.data());
-        if are_destroyed && !layout.survives_removal(drives, data_shards) {
+        let data_shards =
+            |width, parity| node.store.parity().classes(width, parity).standard.data();
+        if are_destroyed && !layout.survives_removal(drives, &state.admissions(), data_shards) {
             return Err(RegistryError::Invalid(
                 layout::LayoutError::NoQuorum.to_string(),
             ));
@@ -167,7 +178,6 @@ pub fn remove_drives<'a>(
             node,
             &state,
             &registry,
-            pool,
             LayoutChange::Remove {
                 drives,
                 are_destroyed,
@@ -179,73 +189,62 @@ pub fn remove_drives<'a>(
 
 /// Returns whether a drive can be erased even while all nodes are stopped: no slot needs it, and
 /// either its node has moved the cluster state to other drives, or the whole node is unneeded.
-pub fn is_safe_to_unplug(node: &LocalNode, pool: u16, drive: u16) -> bool {
+pub fn is_safe_to_unplug(node: &LocalNode, drive: u16) -> bool {
     let state = node.cluster_state.view();
-    let layout = state
-        .layouts
-        .get(&pool)
-        .filter(|layout| layout.is_drained(drive) && !state.may_lack_drives(pool));
-    let Some(owner) = layout.and_then(|layout| Some(layout.drive(drive)?.node)) else {
+    let is_drained = state.layout.is_drained(drive) && !state.may_lack_drives();
+    let Some(owner) = state
+        .layout
+        .drive(drive)
+        .filter(|_| is_drained)
+        .map(|entry| entry.node)
+    else {
         return false;
     };
     if state.is_node_unused(owner) {
         return !node.cluster_state.may_vote(owner)
             && state.leases.iter().all(|lease| lease.node != owner);
     }
-    is_released(node, pool, drive) && !pinned_drives(node, pool).contains_key(&drive)
+    is_released(node, drive) && !pinned_drives(node).contains_key(&drive)
 }
 
-/// Returns the drives of a pool that must stay in place even if they are empty, each with cause and
+/// Returns the drives that must stay in place even if they are empty, each with cause and
 /// remedy. This does not apply if their whole node leaves.
-pub fn pinned_drives(node: &LocalNode, pool: u16) -> BTreeMap<u16, String> {
-    let all = live_peers(node)
+pub fn pinned_drives(node: &LocalNode) -> BTreeMap<u16, String> {
+    live_peers(node)
         .flat_map(|peer| peer.status.pinned_drives)
-        .chain(node.topology.pinned_drives());
-    all.filter_map(|((own, drive), cause)| (own == pool).then_some((drive, cause)))
+        .chain(node.topology.pinned_drives())
         .collect()
 }
 
-/// Returns whether a pool is decommissioned, and no running voter needs it for the cluster state.
-pub fn is_pool_empty(node: &LocalNode, pool: u16) -> bool {
-    let state = node.cluster_state.view();
-    let peers = live_peers(node).filter(|peer| peer.status.pools.contains_key(&pool));
-    let live = BTreeSet::from_iter(peers.map(|peer| peer.node).chain([node.topology.node_id]));
-    let mut drives = node
-        .topology
-        .pool_drives(pool)
-        .filter(|(_, handle)| live.contains(&handle.node()));
-    state.pools.is_decommissioned(pool)
-        && drives.all(|(drive, handle)| {
-            !node.cluster_state.may_vote(handle.node().as_u64()) || is_released(node, pool, drive)
-        })
+/// Returns whether all drives of a group are safe to unplug, which completes a decommission.
+pub fn is_group_drained(node: &LocalNode, group: &DriveGroup) -> bool {
+    group
+        .drives
+        .iter()
+        .all(|drive| is_safe_to_unplug(node, *drive))
 }
 
-fn is_released(node: &LocalNode, pool: u16, drive: u16) -> bool {
-    let is_local = node
-        .topology
-        .released_drives
-        .lock()
-        .contains(&(pool, drive));
-    is_local || live_peers(node).any(|peer| peer.status.released_drives.contains(&(pool, drive)))
+fn is_released(node: &LocalNode, drive: u16) -> bool {
+    let is_local = node.topology.released_drives.lock().contains(&drive);
+    is_local || live_peers(node).any(|peer| peer.status.released_drives.contains(&drive))
 }
 
-fn live_peers(node: &LocalNode) -> impl Iterator<Item = Member> {
+pub(super) fn live_peers(node: &LocalNode) -> impl Iterator<Item = Member> {
     node.admin_client
         .iter()
         .flat_map(NodeAdminClient::live_peers)
 }
 
-/// Returns the address and path of each drive in `arguments`.
-fn parse(node: &LocalNode, arguments: &[String]) -> Result<Vec<(String, PathBuf)>, String> {
-    let own = node.topology.address(node.topology.node_id);
-    let port = own.as_ref().map_or(0, |own| own.port);
+/// Expands the operator's patterns, URLs or paths.
+fn parse(own: Option<&NodeAddress>, arguments: &[String]) -> Result<Vec<Argument>, String> {
+    let port = own.map_or(0, |own| own.port);
     let endpoints = parse_endpoints(arguments, port).map_err(|error| error.to_string())?;
     if !(1..=ADDED_DRIVES_MAX).contains(&endpoints.len()) {
         return Err(format!("specify 1 to {ADDED_DRIVES_MAX} drives"));
     }
-    let endpoints = endpoints
+    let mut names = endpoints
         .into_iter()
-        .map(|(address, path)| match (address, &own) {
+        .map(|(address, path)| match (address, own) {
             (None, None) => Ok((String::new(), path)),
             (Some(address), Some(own)) if address.scheme == own.scheme => {
                 Ok((address.to_string(), path))
@@ -254,46 +253,50 @@ fn parse(node: &LocalNode, arguments: &[String]) -> Result<Vec<(String, PathBuf)
                 "specify the drives as {}://HOST:PORT/PATH",
                 own.scheme
             )),
-            (_, None) => {
-                Err("a single node can only add drives of its own; specify their paths".to_owned())
-            }
+            (_, None) => Err(growth::NO_ADDRESS.to_owned()),
         });
-    endpoints.collect()
+    let groups = placement::parse_groups(arguments, None).map_err(|error| error.to_string())?;
+    let arguments = groups.into_iter().map(|group| {
+        Ok(Argument {
+            drives: names
+                .by_ref()
+                .take(group.drives.len())
+                .collect::<Result<_, _>>()?,
+            text: group.args,
+            width: group.width,
+        })
+    });
+    arguments.collect()
 }
 
-/// Returns the registry and a pool's layout, unless the registry is outdated.
-fn read<'a>(
-    node: &LocalNode,
-    state: &'a State,
-    pool: u16,
-) -> Result<(Registry, &'a Layout), RegistryError> {
-    let layout = state
-        .layouts
-        .get(&pool)
-        .ok_or_else(|| RegistryError::Invalid("there is no such pool".to_owned()))?;
+/// Returns the registry of `state`, unless it is outdated.
+pub(super) fn read_registry(node: &LocalNode, state: &State) -> Result<Registry, RegistryError> {
     let registry = Registry::parse(&state.registry).unwrap_or_default();
     if registry.version() < node.topology.registry().version()
-        || registry.endpoints(pool).len() < layout.drives.len()
+        || registry.endpoints().len() < state.layout.drives.len()
     {
         return Err(RegistryError::Busy("the nodes have not agreed on their drives yet; check that all are running, and repeat the command".to_owned()));
     }
-    Ok((registry, layout))
+    if node.admin_client.is_some() != (registry.present_nodes().count() > 1) {
+        return Err(RegistryError::Busy(
+            "the server is restarting; repeat the command".to_owned(),
+        ));
+    }
+    Ok(registry)
 }
 
 async fn commit(
     node: &LocalNode,
     state: &State,
     registry: &Registry,
-    pool: u16,
     change: LayoutChange,
 ) -> Result<(), RegistryError> {
     let update = RegistryUpdate::new(state, registry.to_json());
     node.cluster_state
-        .propose(Command::Pools(PoolChange::ChangeDrives {
+        .propose(Command::ChangeDrives {
             registry: update,
-            pool,
             change,
-        }))
+        })
         .await?;
     // The response names the drives by their handles.
     poll_briefly(|| node.topology.registry().version() >= registry.version()).await;

@@ -1,15 +1,13 @@
 //! Applies changes of the registry to the running node, and commits its configuration to it.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_state::{ClusterState, Command, PoolChange, RegistryUpdate};
+use cluster_state::{ClusterState, Command, ProposeError, RegistryUpdate, State};
 use drive::Drive;
 use futures_util::future::join_all;
 use membership::Membership;
 use rpc::{JOIN_ALPN, JoinKey, Peers, RpcServer};
-use server_config::Config;
 use server_host::shutdown::ServiceControl;
 use tokio::time::{sleep, timeout};
 use types::NodeId;
@@ -17,30 +15,28 @@ use types::NodeId;
 use crate::cluster::PeerAcceptor;
 use crate::cluster::local_drives::persist_registry;
 use crate::cluster::messages::BootstrapRequest;
-use crate::cluster::registry::Registry;
+use crate::cluster::registry::{Code, Registry};
 use crate::drives::discovery::{DiscoveryError, Topology};
 
 const FETCH_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a node is without a Raft quorum before it checks whether it was removed.
 const FETCH_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a removed node stays connected, so that it can respond to the operator's request.
-const REMOVAL_DELAY: Duration = Duration::from_secs(3);
+pub(super) const REMOVAL_DELAY: Duration = Duration::from_secs(3);
 
 /// Returns the newest registry of the nodes at `addresses`, if it supersedes `known`.
 pub(crate) async fn fetch_registry(
     addresses: Vec<String>,
     keys: &[JoinKey],
-    known: &Registry,
+    known: Option<&Registry>,
 ) -> Option<Registry> {
     let request = &BootstrapRequest::GetRegistry.encode();
     let calls = addresses.into_iter().map(|address| async move {
         let response = rpc::join::call(JOIN_ALPN, &address, keys, request, FETCH_TIMEOUT).await;
         Registry::parse(str::from_utf8(&response.ok()?).ok()?)
     });
-    let supersedes = |other: &Registry| {
-        other.version() > known.version()
-            && (known.revision == 0 || other.deployment == known.deployment)
-    };
+    let supersedes =
+        |other: &Registry| known.map_or(other.revision > 0, |known| other.supersedes(known));
     join_all(calls)
         .await
         .into_iter()
@@ -49,40 +45,44 @@ pub(crate) async fn fetch_registry(
         .max_by_key(Registry::version)
 }
 
-/// Commits this node's registry if a restore has left an older one in the cluster state. With a
-/// `config`, also records its active pools, and drops the decommissioned ones that it omits.
-pub(crate) async fn commit_registry(
-    cluster_state: &ClusterState,
+/// Returns the registry that should replace the `committed` one, if any.
+///
+/// Each node contributes the changed paths of its open drives, and its own copy if a restore has left
+/// an older one. The leader contributes the first revision, and the code of the layout.
+pub(crate) fn next_registry(
+    committed: &Registry,
+    state: &State,
     topology: &Topology,
-    config: Option<&Config>,
-) {
+    is_leader: bool,
+) -> Option<Registry> {
     let local = topology.registry();
-    let state = cluster_state.view();
-    let known = Registry::parse(&state.registry).unwrap_or_default();
-    let newest = if local.version() > known.version() {
+    let newest = if committed.revision == 0 || local.version() > committed.version() {
         local
     } else {
-        &known
+        committed
     };
     let mut next = newest.clone();
-    let mut pools = BTreeSet::from_iter(state.layouts.keys().copied());
-    if let Some(config) = config {
-        next = newest.with_config(config, |pool| state.has_pool(pool));
-        next.deployment.clone_from(&state.deployment);
-        next.revision += u64::from(next != *newest);
-        if !topology.is_single_node() {
-            pools = topology.pools();
+    for (drive, path) in &topology.arguments.changed_paths {
+        if topology
+            .drive(*drive)
+            .is_some_and(|handle| handle.local().is_some())
+        {
+            next.set_path(*drive, path);
         }
     }
-    if next == known || cluster_state.is_read_only() {
-        return;
+    if is_leader && state.layout.is_confirmed(state.generation) {
+        next.code = Code::of(&state.layout);
     }
-    let registry = RegistryUpdate::new(&state, next.to_json());
-    match cluster_state
-        .propose(Command::Pools(PoolChange::SetRegistry { registry, pools }))
-        .await
-    {
+    next.revision += u64::from(next != *newest || is_leader && next.revision == 0);
+    (next.revision > 0 && next != *committed).then_some(next)
+}
+
+/// Replaces the registry of `state`, unless it has changed meanwhile. The caller retries.
+pub(crate) async fn commit_registry(cluster_state: &ClusterState, state: &State, next: &Registry) {
+    let update = RegistryUpdate::new(state, next.to_json());
+    match cluster_state.propose(Command::SetRegistry(update)).await {
         Ok(_) => tracing::info!("committed the cluster registry"),
+        Err(ProposeError::Rejected(_)) if cluster_state.view().registry != state.registry => {}
         Err(error) => tracing::warn!(%error, "failed to commit the cluster registry; will retry"),
     }
 }
@@ -134,7 +134,7 @@ impl PeerSync {
         fetch_registry(
             peers.into_values().collect(),
             &self.acceptor.root_keys().await,
-            known,
+            Some(known),
         )
         .await
     }
@@ -150,7 +150,7 @@ impl PeerSync {
             handle.connect(self.peers.drive(handle.node(), handle.identity()));
         }
         self.members.set_nodes(topology.nodes());
-        let former = topology.registry().former_nodes(&topology.nodes());
+        let former = topology.registry().removed_nodes.clone();
         self.cluster_state.set_nodes(topology.raft_nodes(), former);
         let (topology, host) = (Arc::clone(topology), Arc::clone(&self.host));
         tokio::spawn(async move {

@@ -1,15 +1,151 @@
-//! The configuration with permanent node and pool numbers applied.
+//! Finds this node and its drives in the registry.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
 
 use server_config::{Config, Endpoint};
 use types::NodeId;
 
-use crate::cluster::registry::{Registry, names_of};
-use crate::drives::discovery::{
-    DiscoveryError, DriveDiscovery, discover_with_arguments, local_paths,
-};
+use crate::cluster::growth::with_registered_address;
+use crate::cluster::registry::{Argument, Arguments, LocalCopies, Registry, configured_address};
+use crate::drives::discovery::{DiscoveryError, recorded_registry};
+
+/// What a node knows about its deployment before it contacts any peer.
+pub(crate) struct Resolver {
+    original: Config,
+    configured_id: NodeId,
+    arguments: Arguments,
+    /// The contents of the local directories in the arguments.
+    copies: LocalCopies,
+    /// The newest registry on this node.
+    pub(crate) stored: Option<Registry>,
+}
+
+impl Resolver {
+    /// Reads the registry from the drives and the deployment record. `configured_id` is this node's
+    /// number in the arguments. Blocks.
+    ///
+    /// # Errors
+    ///
+    /// Fails if no registry is found and at least half of the drives time out. They might respond
+    /// later, and the node would then start with wrong numbers.
+    pub(crate) fn load(original: &Config, configured_id: NodeId) -> Result<Self, DiscoveryError> {
+        let arguments = Arguments::new(original, configured_id);
+        let recorded = recorded_registry(original, arguments.local_paths());
+        let deployment = recorded
+            .as_ref()
+            .map(|recorded| recorded.deployment.clone());
+        let mut this = Self {
+            original: original.clone(),
+            configured_id,
+            copies: LocalCopies::read(arguments.local_paths()),
+            arguments,
+            stored: None,
+        };
+        // The record outlives the drives, so it must not keep an erased node from being added again.
+        let recorded = recorded.filter(|recorded| this.resolve(recorded.clone()).is_ok());
+        this.copies.registries.extend(recorded);
+        this.stored = this.copies.newest(deployment.as_deref()).cloned();
+        let (hung, drives) = (this.copies.hung, this.arguments.local_paths().count());
+        if this.stored.is_none() && 2 * hung >= drives {
+            let reason = format!("{hung} timed out reading the cluster registry");
+            return Err(DiscoveryError::NoDrive { drives, reason });
+        }
+        while let Some(newer) = this.read_unnamed_drives() {
+            this.stored = Some(newer);
+        }
+        Ok(this)
+    }
+
+    /// Returns a newer registry from the local drives that the arguments do not name.
+    fn read_unnamed_drives(&self) -> Option<Registry> {
+        let stored = self.stored.as_ref()?;
+        let resolved = self.resolve(stored.clone()).ok()?;
+        let local = resolved
+            .endpoints
+            .iter()
+            .filter(|drive| drive.node == resolved.node_id);
+        let unnamed = local
+            .map(|drive| &drive.path)
+            .filter(|path| self.arguments.local_paths().all(|named| named != *path));
+        let copies = LocalCopies::read(unnamed);
+        copies
+            .newest(Some(&stored.deployment))
+            .filter(|other| other.supersedes(stored))
+            .cloned()
+    }
+
+    /// Applies the stored registry, or else that of a new deployment.
+    pub(crate) fn resolve_locally(&self) -> Result<ResolvedConfig, DiscoveryError> {
+        self.resolve(
+            self.stored
+                .clone()
+                .map_or_else(|| Registry::seed(&self.original), Ok)?,
+        )
+    }
+
+    /// Applies `registry`.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the arguments give this node no registered drive.
+    pub(crate) fn resolve(&self, registry: Registry) -> Result<ResolvedConfig, DiscoveryError> {
+        let original = with_registered_address(&self.original, &registry);
+        let mut arguments = Arguments::new(&original, self.configured_id);
+        arguments.detect_changes(&registry, &self.copies.identities);
+        let renamed = arguments.rename(&registry);
+        let endpoints = renamed.endpoints();
+        let mut config = original.clone();
+        for group in &mut config.drive_groups {
+            let renumber = |drive: &Endpoint| {
+                let node = renamed.node_at(&configured_address(&original, drive.node))?;
+                Some(Endpoint {
+                    node: NodeId::new(node),
+                    ..drive.clone()
+                })
+            };
+            group.drives = group.drives.iter().filter_map(renumber).collect();
+        }
+        if let Some(node) = original.nodes.values().next() {
+            config.nodes = renamed.addresses(node.scheme);
+        }
+        let has_drive = |node: &NodeId| {
+            config
+                .drives()
+                .any(|drive| drive.node == *node && endpoints.contains(drive))
+        };
+        let node_id = renamed
+            .node_at(&arguments.address)
+            .map(NodeId::new)
+            .filter(has_drive);
+        Ok(ResolvedConfig {
+            node_id: node_id.ok_or(DiscoveryError::NotRegistered)?,
+            nodes: config
+                .nodes
+                .iter()
+                .map(|(node, address)| (*node, address.to_string()))
+                .collect(),
+            config,
+            registry,
+            endpoints,
+            arguments,
+        })
+    }
+
+    /// Returns whether the stored registry has all drives of the arguments, under these names.
+    pub(crate) fn knows_all_drives(&self) -> bool {
+        self.stored
+            .as_ref()
+            .is_some_and(|stored| self.arguments.look_up(stored).1.is_empty())
+    }
+
+    /// Returns the addresses of the other nodes in the arguments.
+    pub(crate) fn peers(&self) -> Vec<String> {
+        let addresses = self.original.nodes.values().map(ToString::to_string);
+        addresses
+            .filter(|address| *address != self.arguments.address)
+            .collect()
+    }
+}
 
 /// This node's ID and configuration, renumbered according to the registry.
 #[derive(Clone)]
@@ -18,104 +154,49 @@ pub struct ResolvedConfig {
     pub node_id: NodeId,
     /// The address of each node at startup.
     pub nodes: BTreeMap<NodeId, String>,
-    /// The renumbered configuration.
+    /// The configuration, with the registered nodes under their permanent numbers.
     pub config: Config,
     /// The registry at startup.
     pub(crate) registry: Registry,
-    /// The paths of this node's drives in the original arguments.
-    argument_paths: BTreeSet<PathBuf>,
+    /// Its drives by number, with the paths that the arguments have changed.
+    pub(crate) endpoints: Vec<Endpoint>,
+    pub(crate) arguments: Arguments,
 }
 
 impl ResolvedConfig {
-    /// Applies `registry`. `configured_id` is this node's number in the original drive arguments.
-    ///
-    /// # Errors
-    ///
-    /// Fails if the arguments cannot define a new pool, or give this node no registered drive.
-    pub(crate) fn new(
-        original: &Config,
-        configured_id: NodeId,
-        registry: Registry,
-    ) -> Result<Self, DiscoveryError> {
-        let config = registry
-            .resolve(original)
-            .map_err(|error| DiscoveryError::Arguments(error.to_string()))?;
-        if let Some(problem) = config.pools.iter().find_map(|pool| pool.problem.clone()) {
-            return Err(DiscoveryError::Arguments(problem));
-        }
-        let address = original.nodes.get(&configured_id);
-        let node_id = config.nodes.iter().find(|(_, node)| Some(*node) == address);
-        let address = address.map(ToString::to_string).unwrap_or_default();
-        if !names(original)
-            .intersection(&names(&config))
-            .any(|(node, _)| *node == address)
-        {
-            return Err(DiscoveryError::NotRegistered);
-        }
-        Ok(Self {
-            node_id: node_id.map_or(configured_id, |(node_id, _)| *node_id),
-            nodes: addresses(&config),
-            argument_paths: local_paths(original, configured_id),
-            config,
-            registry,
-        })
-    }
-
-    /// Applies the registry on the local drives. Blocks.
+    /// Applies the registry that is stored on this node. Blocks.
     pub(crate) fn load(original: &Config, configured_id: NodeId) -> Result<Self, DiscoveryError> {
-        let registry = Registry::load(original, configured_id);
-        // A single node cannot start under a wrong number.
-        let registry = if original.nodes.len() < 2 {
-            registry.unwrap_or_default()
-        } else {
-            registry?
-        };
-        Self::new(original, configured_id, registry)
+        Resolver::load(original, configured_id)?.resolve_locally()
     }
 
-    /// Inspects this node's drives. Blocks.
-    pub(crate) fn discover(&self) -> Result<DriveDiscovery, DiscoveryError> {
-        let mut discovery =
-            discover_with_arguments(&self.config, self.node_id, self.argument_paths.clone())?;
-        discovery.registry.clone_from(&self.registry);
-        if self.nodes.len() > 1 {
-            discovery.joins_existing = self.registry.revision > 0;
-            discovery.pending_pools = self.registry.pending_pools(&self.config);
-        }
-        Ok(discovery)
-    }
-
-    /// Warns of the drives in the arguments that are not part of the deployment.
-    pub(crate) fn log_ignored_drives(&self, original: &Config) {
-        let ignored = &names(original) - &names(&self.config);
-        if let Some((address, path)) = ignored.first() {
-            let first = format!("{address}{}", path.display());
-            tracing::warn!(
-                count = ignored.len(),
-                first,
-                "ignoring drive arguments that are not registered; remove them, or run `sarsen admin layout add`"
-            );
-        }
-    }
-
-    /// Returns the nodes of the first pool.
+    /// Returns the nodes of the first argument.
     pub(crate) fn bootstrap_voters(&self) -> BTreeSet<NodeId> {
-        let first = self.config.pools.iter().take(1);
-        let drives = first.flat_map(|pool| pool.sets.iter().flatten());
-        drives.map(|drive| drive.node).collect()
+        let first = self.config.drive_groups.iter().take(1);
+        first
+            .flat_map(|group| &group.drives)
+            .map(|drive| drive.node)
+            .collect()
     }
 
-    /// Returns one canonical drive list per pool, for comparison between nodes.
-    pub fn drives(&self) -> Vec<String> {
-        let name = |drive: &Endpoint| {
-            let node = self.config.nodes.get(&drive.node);
-            let node = node.map(|node| format!("{}://{node}", node.scheme));
-            format!("{}{}", node.unwrap_or_default(), drive.path.display())
+    /// Returns the drives of each argument in rows of its width, for comparison between nodes.
+    pub(crate) fn canonical_arguments(&self) -> Vec<String> {
+        let scheme = self
+            .config
+            .nodes
+            .values()
+            .next()
+            .map(|node| format!("{}://", node.scheme))
+            .unwrap_or_default();
+        let describe = |argument: &Argument| {
+            let urls = Vec::from_iter(
+                argument
+                    .drives
+                    .iter()
+                    .map(|(address, path)| format!("{scheme}{address}{}", path.display())),
+            );
+            Vec::from_iter(urls.chunks(argument.width.into()).map(|row| row.join(" "))).join(" | ")
         };
-        let set = |set: &Vec<Endpoint>| set.iter().map(name).collect::<Vec<_>>().join(" ");
-        let pools = self.config.pools.iter();
-        let pools = pools.map(|pool| pool.sets.iter().map(set).collect::<Vec<_>>().join(" | "));
-        pools.collect()
+        self.arguments.groups.iter().map(describe).collect()
     }
 }
 
@@ -127,19 +208,4 @@ pub(crate) fn format_addresses(
     let selected = nodes.iter().filter(|(node, _)| selected(node));
     let addresses: Vec<&str> = selected.map(|(_, address)| address.as_str()).collect();
     addresses.join(", ")
-}
-
-fn addresses(config: &Config) -> BTreeMap<NodeId, String> {
-    let nodes = config.nodes.iter();
-    nodes
-        .map(|(node, address)| (*node, address.to_string()))
-        .collect()
-}
-
-fn names(config: &Config) -> BTreeSet<(String, &std::path::Path)> {
-    config
-        .pools
-        .iter()
-        .flat_map(|pool| names_of(pool, config))
-        .collect()
 }

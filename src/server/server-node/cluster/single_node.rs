@@ -10,7 +10,6 @@ use types::NodeId;
 
 use crate::cluster::local_drives::DriveSync;
 use crate::cluster::node_ca::CaManager;
-use crate::cluster::registry_sync::commit_registry;
 use crate::cluster::startup::abort_when_raft_stops;
 use crate::cluster::{ClusterError, ResolvedConfig, StartedNode, StartupContext};
 use crate::drives::discovery::{DiscoveryError, open_single_node, update_shares};
@@ -21,31 +20,18 @@ use crate::drives::state_init;
 /// # Errors
 ///
 /// Fails if the drives or the cluster state cannot be opened, or do not match.
-pub fn start_single_node<'a>(
+pub(super) fn start_single_node<'a>(
     context: &'a StartupContext<'_>,
+    node_config: ResolvedConfig,
 ) -> LocalBoxFuture<'a, Result<StartedNode, ClusterError>> {
     Box::pin(async move {
-        let config = context.config;
-        let task_config = config.clone();
-        let topology = spawn_blocking(move || open_single_node(&task_config)).await;
+        let config = &node_config.config.clone();
+        let topology = spawn_blocking(move || open_single_node(&node_config, None)).await;
         let topology = topology.map_err(|_| DiscoveryError::Interrupted)??;
         let state = state_init::init_single_node(config, &topology).await?;
         let topology = Arc::new(topology);
-        update_shares(&topology, &state.cluster_state).await;
-        let mut resolved =
-            ResolvedConfig::new(config, topology.node_id, topology.registry().clone())?;
-        resolved.log_ignored_drives(config);
-        for pool in &mut resolved.config.pools {
-            // The drives of a single node state their pool's number.
-            let set = topology.sets().iter().find(|set| set.pattern == pool.args);
-            pool.number = set.map_or(pool.number, |set| set.id.0);
-        }
-        commit_registry(&state.cluster_state, &topology, Some(&resolved.config)).await;
+        update_shares(&topology).await;
         let address = config.nodes.get(&topology.node_id).map(ToString::to_string);
-        let context = StartupContext {
-            config: &resolved.config,
-            ..*context
-        };
         let (store, sources) = context
             .open_store(address, &topology, &state.cluster_state, Arc::new(NoPeers))
             .map_err(ClusterError::Audit)?;
@@ -54,11 +40,11 @@ pub fn start_single_node<'a>(
         follower.apply(&state.cluster_state.view(), &store);
         let node_ca = CaManager::load(&topology).await?;
         tokio::spawn(Arc::clone(&node_ca).follow(Arc::clone(&state.cluster_state)));
-        maintenance::load_layouts(&store).await;
+        maintenance::load_layout(&store).await;
         let drive_sync = DriveSync::new(&topology, &state.cluster_state, &store, None);
         Ok(StartedNode {
-            config: resolved.config,
-            tasks: JoinSet::from_iter([drive_sync.run()]),
+            config: config.clone(),
+            tasks: JoinSet::from_iter([drive_sync.run(Arc::clone(context.control))]),
             node_ca,
             topology,
             cluster_state: state.cluster_state,

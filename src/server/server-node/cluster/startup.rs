@@ -22,6 +22,7 @@ use crate::cluster::acceptor_storage::AcceptorStorage;
 use crate::cluster::bootstrapper::{BootstrapError, Bootstrapper, NOT_REGISTERED_HINT};
 use crate::cluster::ca_sync::CaSync;
 use crate::cluster::forwarding::LeaseRouter;
+use crate::cluster::growth::check_registered_address;
 use crate::cluster::handle::{ClusterHandle, StatusPublisher};
 use crate::cluster::local_drives::DriveSync;
 use crate::cluster::messages::BootstrapDecision;
@@ -29,19 +30,19 @@ use crate::cluster::node_ca::CaManager;
 use crate::cluster::registry::{Registry, write_registry};
 use crate::cluster::registry_sync::{PeerSync, fetch_registry, reject_removed_nodes};
 use crate::cluster::relay::Relay;
-use crate::cluster::resolved_config::format_addresses;
+use crate::cluster::resolved_config::{Resolver, format_addresses};
 use crate::cluster::root_key::RootKey;
 use crate::cluster::services::{
     GossipSender, GossipService, RaftRpcClient, RaftService, StoreService,
 };
+use crate::cluster::single_node::start_single_node;
 use crate::cluster::{
-    PeerAcceptor, ResolvedConfig, StartupContext, admitted_drives, expansion, initial_drives,
-    lease_allocator,
+    PeerAcceptor, ResolvedConfig, StartupContext, admitted_drives, initial_drives, lease_allocator,
 };
 use crate::drives::degraded::{open_cluster_state, prepare_read_only};
 use crate::drives::discovery::{
-    DiscoveryError, DriveDiscovery, SecretError, Topology, demote_rolled_back, has_fewer_pools,
-    log_positions, random, reopen_rolled_back, update_shares,
+    DiscoveryError, DriveDiscovery, SecretError, Topology, demote_rolled_back, log_positions,
+    random, reopen_rolled_back, update_shares,
 };
 use crate::drives::drive_handle::{DriveHandle, UNKNOWN_DRIVE_ID, is_online};
 use crate::drives::offline_drive::OfflineDrive;
@@ -61,11 +62,11 @@ const DRIVE_REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The open components of a node that is ready to serve.
 pub struct StartedNode {
-    /// The startup configuration, with the numbers and drives of the registry.
+    /// The startup configuration, with the node numbers of the registry.
     pub config: Config,
     /// The tasks of a single node. In a cluster, `cluster_handle` has them.
     pub tasks: JoinSet<()>,
-    /// The erasure sets and their drives.
+    /// The nodes and their drives.
     pub topology: Arc<Topology>,
     /// This node's replica of the cluster state.
     pub cluster_state: Arc<ClusterState>,
@@ -112,6 +113,12 @@ pub enum ClusterError {
          MINIO_ROOT_PASSWORD to the same values on all nodes"
     )]
     NoCredential,
+    /// The arguments name no peers, and the registry has another address for this node.
+    #[error(
+        "these drives belong to a cluster, and this server does not listen at {0}; start it at that \
+         address, or list the drives of all nodes as URLs"
+    )]
+    AddressChanged(String),
     /// The configured cluster secret differs from the cluster's.
     #[error("SARSEN_CLUSTER_SECRET does not match the cluster's secret")]
     SecretMismatch,
@@ -149,8 +156,10 @@ pub enum ClusterError {
     Membership(#[from] membership::Error),
 }
 
-/// Starts a cluster node. Returns once it has joined the deployment, the cluster state is readable,
-/// its drives are admitted and, unless it is read-only, every slot has a leaseholder.
+/// Starts a single node or a cluster node, depending on the registry.
+///
+/// Returns once it has joined the deployment, the cluster state is readable, its drives are
+/// admitted and, unless it is read-only, every slot has a leaseholder.
 ///
 /// # Errors
 ///
@@ -162,15 +171,39 @@ pub fn start_node<'a>(
 ) -> LocalBoxFuture<'a, Result<StartedNode, ClusterError>> {
     Box::pin(async move {
         let config = context.config;
+        let resolver = load_resolver(config, acceptor.configured_id).await?;
+        if config.nodes.len() < 2 {
+            let stored = resolver.resolve_locally()?;
+            if stored.nodes.len() < 2 {
+                return start_single_node(context, stored).await;
+            }
+            check_registered_address(&stored).await?;
+        }
         let root = config.root.as_ref().ok_or(ClusterError::NoCredential)?;
         let key = derive_join_key(config, root).await?;
-        let node_config = resolve_config(config, acceptor.configured_id, &key).await?;
+        let node_config = resolve_config(&resolver, &key).await?;
+        if node_config.nodes.len() < 2 {
+            // The running node registers the others, and then restarts.
+            return start_single_node(context, node_config).await;
+        }
+        start_cluster_node(context, acceptor, resolver, node_config, key).await
+    })
+}
+
+fn start_cluster_node<'a>(
+    context: &'a StartupContext<'_>,
+    acceptor: &'a Arc<PeerAcceptor>,
+    resolver: Resolver,
+    node_config: ResolvedConfig,
+    key: JoinKey,
+) -> LocalBoxFuture<'a, Result<StartedNode, ClusterError>> {
+    Box::pin(async move {
+        let config = context.config;
         let discovery = discover_drives(&node_config).await?;
         let bootstrapper = Arc::new(new_bootstrapper(&node_config, key, &discovery)?);
         acceptor.accept_joins(Arc::clone(&bootstrapper), node_config.registry.revision > 0);
         let (node_config, topology, received_ca) =
-            join_or_bootstrap(config, acceptor, node_config, &bootstrapper, discovery).await?;
-        node_config.log_ignored_drives(config);
+            join_or_bootstrap(config, &resolver, node_config, &bootstrapper, discovery).await?;
         let node_config = Arc::new(node_config);
 
         let mut tasks = JoinSet::new();
@@ -220,11 +253,10 @@ pub fn start_node<'a>(
         let (store, sources) =
             start_store(context, acceptor, &host, &publisher, &peers, &mut tasks)?;
         admitted_drives::fence_admitted(&store, &cluster_state, &admitted).await;
-        maintenance::load_layouts(&store).await;
+        maintenance::load_layout(&store).await;
         let drive_sync = DriveSync::new(&topology, &cluster_state, &store, Some(Arc::clone(&host)));
-        tasks.spawn(drive_sync.run());
+        tasks.spawn(drive_sync.run(Arc::clone(context.control)));
         tasks.spawn(Arc::clone(&publisher).run());
-        tasks.spawn(expansion::run(Arc::clone(&publisher)));
         if !cluster_state.is_read_only() {
             wait_for_leases(&publisher, &mut tasks).await;
         }
@@ -259,45 +291,42 @@ pub fn start_node<'a>(
 ///
 /// Fails if the drives contradict the configuration or need a newer release.
 pub fn check_drives(config: &Config, configured_id: NodeId) -> Result<(), ClusterError> {
-    if config.nodes.len() > 1 {
+    let resolved = ResolvedConfig::load(config, configured_id)?;
+    if config.nodes.len() > 1 || resolved.nodes.len() > 1 {
         config.root.as_ref().ok_or(ClusterError::NoCredential)?;
     }
-    let discovery = ResolvedConfig::load(config, configured_id)?.discover()?;
-    discovery.check_recorded_pools()?;
+    let discovery = resolved.discover()?;
     Ok(discovery.check()?)
 }
 
-/// Applies the registry on the local drives to `config`, or a newer one from the peers if the
-/// arguments name other drives: those may have been added while this node was offline.
+async fn load_resolver(config: &Config, configured_id: NodeId) -> Result<Resolver, DiscoveryError> {
+    let config = config.clone();
+    let resolver = spawn_blocking(move || Resolver::load(&config, configured_id)).await;
+    resolver.map_err(|_| DiscoveryError::Interrupted)?
+}
+
+/// Applies the stored registry. Asks the peers for a newer one if there is none, or if the arguments
+/// name other drives: those may have been added while this node was offline.
 async fn resolve_config(
-    config: &Config,
-    configured_id: NodeId,
+    resolver: &Resolver,
     key: &JoinKey,
 ) -> Result<ResolvedConfig, DiscoveryError> {
-    let task_config = config.clone();
-    let registry = spawn_blocking(move || Registry::load(&task_config, configured_id)).await;
-    let registry = registry.map_err(|_| DiscoveryError::Interrupted)??;
-    let is_new = registry.revision == 0;
-    let resolve = |registry| ResolvedConfig::new(config, configured_id, registry);
-    let local = resolve(registry.clone());
-    if local.is_ok() && is_new || registry.knows_all(config) {
+    let local = resolver.resolve_locally();
+    if resolver.knows_all_drives() {
         return local;
     }
-    let peers = config
-        .nodes
-        .iter()
-        .filter(|(node, _)| **node != configured_id);
-    let peers = Vec::from_iter(peers.map(|(_, address)| address.to_string()));
+    let stored = resolver.stored.as_ref();
     let mut log_timer = WaitLogTimer::new();
     while let Some(newer) =
-        fetch_registry(peers.clone(), std::slice::from_ref(key), &registry).await
+        fetch_registry(resolver.peers(), std::slice::from_ref(key), stored).await
     {
-        match resolve(newer) {
-            Err(reason) if is_new && log_timer.is_due() => {
-                tracing::warn!(%reason, "{NOT_REGISTERED_HINT}")
-            }
-            Err(_) if is_new => sleep(REGISTRATION_POLL_INTERVAL).await,
-            resolved => return resolved,
+        match resolver.resolve(newer) {
+            Ok(resolved) => return Ok(resolved),
+            Err(error) if stored.is_some() => return Err(error),
+            // The bootstrapper waits for the registration.
+            Err(_) if local.is_ok() => break,
+            Err(_) if log_timer.is_due() => tracing::warn!("{NOT_REGISTERED_HINT}"),
+            Err(_) => sleep(REGISTRATION_POLL_INTERVAL).await,
         }
     }
     local
@@ -347,7 +376,7 @@ async fn register_node(
     Ok(Vec::new())
 }
 
-/// Records a new deployment, new pools and new local drives in the cluster state. Returns the
+/// Records a new deployment and new local drives in the cluster state. Returns the
 /// drives that were admitted.
 async fn register_drives(
     publisher: &StatusPublisher,
@@ -367,9 +396,9 @@ async fn register_drives(
         || publisher.publish(),
     )
     .await?;
-    expansion::prepare_pending_pools(cluster_state, topology, &node_config.config).await?;
+    state_init::check_rows(&cluster_state.view(), topology)?;
     let admitted = state_init::admit(cluster_state, topology).await?;
-    update_shares(topology, cluster_state).await;
+    update_shares(topology).await;
     Ok(admitted)
 }
 
@@ -414,10 +443,6 @@ pub(crate) fn abort_when_raft_stops(
 
 /// Offers this node as a leaseholder, and waits until every slot has one.
 async fn wait_for_leases(publisher: &Arc<StatusPublisher>, tasks: &mut JoinSet<()>) {
-    // A node whose pools are all pending may still be unknown to some peers.
-    while !expansion::has_active_pool(&publisher.topology, &publisher.cluster_state.view()) {
-        sleep(POLL_INTERVAL).await;
-    }
     publisher.set_serving(true);
     tasks.spawn(lease_allocator::run(Arc::clone(publisher)));
     while !all_slots_leased(&publisher.cluster_state) {
@@ -453,8 +478,7 @@ pub(crate) async fn poll_briefly(condition: impl Fn() -> bool) {
 }
 
 pub(crate) fn export_drive(host: &RpcServer, drive: Arc<dyn Drive>) {
-    let pos = drive.identity();
-    host.attach_drive((pos.pool, pos.set, pos.drive_index), drive);
+    host.attach_drive(drive.identity().number, drive);
 }
 
 /// Exchanges recorded log positions with the peers, and reopens local drives that were rolled back.
@@ -570,7 +594,7 @@ fn new_bootstrapper(
 /// formatted drives also receives the registry and node CA from its peers.
 async fn join_or_bootstrap(
     config: &Config,
-    acceptor: &PeerAcceptor,
+    resolver: &Resolver,
     mut node_config: ResolvedConfig,
     bootstrapper: &Bootstrapper,
     discovery: DriveDiscovery,
@@ -610,12 +634,12 @@ async fn join_or_bootstrap(
     }
     let received = Registry::parse(&decision.registry).filter(|_| local.is_none());
     if let Some(registry) =
-        received.filter(|received| received.version() > node_config.registry.version())
+        received.filter(|received| received.version() >= node_config.registry.version())
     {
-        node_config = ResolvedConfig::new(config, acceptor.configured_id, registry)?;
+        node_config = resolver.resolve(registry)?;
         discovery = discover_drives(&node_config).await?;
     }
-    if local.is_none() && node_config.registry.revision > 0 {
+    if discovery.deployment().is_none() && node_config.registry.revision > 0 {
         // Persist the registry first: the drives are formatted with its numbers, and the next start
         // does not fetch it again.
         let blanks = discovery.blank_dirs();
@@ -708,13 +732,12 @@ async fn start_raft(
     };
     let config = ClusterStateConfig {
         drives: topology.drives(),
-        added_drives: topology.added.clone(),
-        has_removed_drives: has_fewer_pools(topology).await,
-        was_bootstrapped: node_config.registry.deployment == topology.deployment.to_string(),
+        was_bootstrapped: node_config.registry.revision > 0
+            && node_config.registry.deployment == topology.deployment.to_string(),
         secret: topology.secret.clone(),
         node: node_config.node_id.as_u64(),
         nodes: topology.raft_nodes(),
-        removed_nodes: node_config.registry.former_nodes(&topology.nodes()),
+        removed_nodes: node_config.registry.removed_nodes.clone(),
         transport: Arc::new(RaftRpcClient(Arc::clone(peers))),
         live_nodes: Arc::new(live),
         snapshot_every: cluster_state::SNAPSHOT_INTERVAL_ENTRIES,

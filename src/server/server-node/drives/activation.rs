@@ -15,30 +15,17 @@ use crate::drives::state_init::{drive_entry, rebuilding_drives};
 /// Returns `None` until the drive is admitted, because scans of the previous epoch predate its
 /// loss.
 pub(crate) fn rebuild_target(
-    topology: &Topology,
     drive: &LocalDrive,
     cluster_state: &ClusterState,
 ) -> Option<VerifiedDrive> {
-    let identity = drive.identity();
-    let (pool, drive) = (identity.pool, topology.number_of(&identity));
+    let drive = drive.identity().number;
     let view = cluster_state.view();
-    let admissions = view.admissions(pool);
-    let rows = view
-        .layouts
-        .get(&pool)?
-        .rows
-        .iter()
-        .filter(|row| row.drives.contains(&drive));
-    let fence = rows.map(|row| row.effective_fence(&admissions)).max();
-    let assigned = view
-        .assignments
-        .get(&(identity.pool, identity.set, identity.drive_index));
+    let assigned = view.assignments.get(&drive);
     assigned
         .is_some_and(|assigned| !assigned.in_quorum)
         .then(|| VerifiedDrive {
-            pool,
             drive,
-            membership_epoch: Epoch::from_u64(fence.unwrap_or(0)),
+            membership_epoch: Epoch::from_u64(view.layout.rebuild_fence(drive, &view.admissions())),
         })
 }
 
@@ -52,10 +39,8 @@ pub(crate) fn readmit<'a>(
     Box::pin(async move {
         for drive in rebuilding_drives(topology) {
             let identity = drive.identity();
-            let pool = identity.pool;
-            let set = identity.set;
             let view = cluster_state.view();
-            let assigned = view.assignments.get(&(pool, set, identity.drive_index));
+            let assigned = view.assignments.get(&identity.number);
             if !assigned.is_some_and(|assigned| assigned.in_quorum || drive.has_lost_records()) {
                 continue;
             }
@@ -91,12 +76,9 @@ pub(crate) async fn propagate_admission(
     store: &Store,
     identity: &Identity,
 ) -> Epoch {
-    let epoch =
-        cluster_state
-            .view()
-            .admission_epoch((identity.pool, identity.set, identity.drive_index));
+    let epoch = cluster_state.view().admission_epoch(identity.number);
     if topology.is_single_node() {
-        store.admit_drive(identity.pool, topology.number_of(identity), epoch);
+        store.admit_drive(identity.number, epoch);
     } else {
         store.catch_up().await;
     }

@@ -4,16 +4,14 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_state::{ClusterState, ClusterStateConfig, can_read_records, without_failed_pools};
+use cluster_state::{ClusterState, ClusterStateConfig, can_read_records};
 use drive::{Drive, RebuildState, Status};
 use futures_util::future::{BoxFuture, join_all};
 use server_host::shutdown::ServiceControl;
 use tokio::time::sleep;
 
 use crate::drives::discovery::Topology;
-use crate::drives::state_init::{
-    StateInitError, check_pools, explain_open_error, is_quorum_member,
-};
+use crate::drives::state_init::{StateInitError, check_rows, explain_open_error, is_quorum_member};
 
 /// How often a degraded node checks whether it can return to full service.
 const RECOVERY_CHECK_INTERVAL: Duration = Duration::from_secs(2);
@@ -28,7 +26,7 @@ fn is_writable(drive: &dyn Drive) -> bool {
 
 /// Returns how many more writable drives this node needs to store the cluster state.
 pub(crate) fn drives_needed(topology: &Topology) -> usize {
-    let drives = without_failed_pools(topology.state_drives());
+    let drives = topology.state_drives();
     let writable = drives.iter().filter(|drive| is_writable(drive.as_ref()));
     (drives.len() / 2 + 1).saturating_sub(writable.count())
 }
@@ -52,7 +50,7 @@ pub(crate) fn open_cluster_state(
             }
             _ => Err(cluster_state::Error::TooFewDrives),
         };
-        if matches!(opened, Err(cluster_state::Error::TooFewDrives)) && topology.added.is_empty() {
+        if matches!(opened, Err(cluster_state::Error::TooFewDrives)) {
             opened = ClusterState::open_detached(config).await;
         }
         let cluster_state = opened.map_err(|error| explain_open_error(topology, error))?;
@@ -70,18 +68,16 @@ pub(crate) fn open_cluster_state(
 ///
 /// # Errors
 ///
-/// Fails if the pools do not match, or a detached state was read with the help of a stale drive.
+/// Fails if the drives do not match the layout, or a detached state was read with the help of a stale drive.
 pub(crate) fn prepare_read_only(
     cluster_state: &ClusterState,
     topology: &Topology,
 ) -> Result<(), StateInitError> {
     let state = cluster_state.view();
-    check_pools(&state, topology)?;
+    check_rows(&state, topology)?;
     for handle in topology.local_handles() {
         let is_stale = handle.local().is_some_and(|drive| {
-            drive.rebuild_state() == RebuildState::InSync
-                && state.has_pool(drive.identity().pool)
-                && !is_quorum_member(&state, &drive)
+            drive.rebuild_state() == RebuildState::InSync && !is_quorum_member(&state, &drive)
         });
         if is_stale && cluster_state.is_detached() {
             // This drive counted toward the half from which the state was read.
@@ -123,7 +119,7 @@ async fn can_store_state(topology: &Topology) -> bool {
     if drives_needed(topology) > 0 {
         return false;
     }
-    let drives = without_failed_pools(topology.state_drives());
+    let drives = topology.state_drives();
     let readable = join_all(drives.iter().map(|drive| can_read_records(drive.as_ref()))).await;
     2 * readable.into_iter().filter(|readable| *readable).count() > drives.len()
 }

@@ -5,17 +5,14 @@ mod capacity;
 mod deployment_record;
 mod dry_run;
 mod error;
-mod expansion;
 mod hardware;
 mod inspect;
 mod metadata_dir;
 mod minio_drive;
-mod pools;
 mod position_file;
 mod required_keys;
 mod rollback;
 mod secret;
-mod sets;
 mod shares;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -31,48 +28,45 @@ use drive::{
 };
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use server_config::{Config, Endpoint, KmsConfig, NodeAddress, Pool};
+use placement::ConfiguredParity;
+use server_config::{Endpoint, KmsConfig, NodeAddress};
 use server_host::fs_check::FsPolicy;
 use server_host::{descriptors_max, memory_max};
 use server_telemetry::broadcast::Broadcaster;
 use server_telemetry::storage_trace::TraceChannel;
 use tokio::task::JoinSet;
-use types::{DeploymentId, DriveId, NodeId};
+use types::{DeploymentId, DriveId, Geometry, NodeId};
 
 use crate::cluster::ResolvedConfig;
-use crate::cluster::registry::Registry;
+use crate::cluster::registry::{Arguments, Registry};
 use crate::drives::discovery::deployment_record::DeploymentRecord;
 use crate::drives::discovery::inspect::{
     DriveDir, assign_positions, check_any_usable, check_file_systems, check_read_quorum,
-    check_set_sizes, check_unambiguous, count_deployments, drive_format, has_mounts, inspect_dirs,
-    is_blank, most_common_deployment, reject_unusable, reset_interrupted_formats,
-    write_mount_markers,
+    check_unambiguous, count_deployments, has_mounts, inspect_dirs, is_blank, is_usable,
+    most_common_deployment, reject_unusable, reset_interrupted_formats, write_mount_markers,
 };
 use crate::drives::discovery::required_keys::RequiredKeys;
-use crate::drives::discovery::sets::{configured_sets, restore_pool_numbers};
-use crate::drives::drive_handle::{DriveHandle, UNKNOWN_DRIVE_ID, identity_at};
+use crate::drives::drive_handle::{DriveHandle, unidentified};
+use crate::drives::layout_view::RowCache;
 use crate::drives::offline_drive::OfflineDrive;
-use crate::drives::pool_view::RowCache;
+use crate::drives::rows::{drives_to_read, worst_case_intact};
 
 pub(crate) use bootstrap_files::reinstate_key_versions;
 pub use bootstrap_files::{flush_bootstrap_files, maintain_bootstrap_files};
-pub use deployment_record::{is_new_machine, record_pools};
+pub use deployment_record::is_new_machine;
+pub(crate) use deployment_record::recorded_registry;
 pub use error::DiscoveryError;
-pub(crate) use expansion::check_strength;
 pub(crate) use hardware::Hardware;
 pub use inspect::INSPECT_TIMEOUT;
-pub(crate) use inspect::run_parallel;
 pub(crate) use inspect::{EMPTY_DIR, MOUNT_MISSING};
+pub(crate) use inspect::{drive_format, run_parallel};
 pub use metadata_dir::remove_obsolete_metadata;
 pub(crate) use minio_drive::check_outside_minio;
-pub(crate) use pools::{has_fewer_pools, persist_pools};
 pub use required_keys::MissingKey;
 pub(crate) use rollback::{accept_stale_drive, demote_rolled_back};
 pub use rollback::{log_positions, reopen_rolled_back};
 pub use secret::SecretError;
 pub use secret::{SecretLocation, find_local_secret};
-pub use sets::SetLayout;
-pub(crate) use sets::{DrivePosition, find_position};
 pub(crate) use shares::update_shares;
 
 /// A drive is considered hung if opening it makes no progress for this long.
@@ -96,16 +90,18 @@ pub struct Topology {
     pub node_id: NodeId,
     /// The drives and nodes at startup, which lead to the current ones.
     pub(crate) hardware: Hardware,
-    /// The pool and number of the local drives that this node does not need in order to start.
-    pub(crate) released_drives: Mutex<Vec<(u16, u16)>>,
+    /// The local drives that this node does not need in order to start.
+    pub(crate) released_drives: Mutex<Vec<u16>>,
     /// Held while the shares of the secret are rewritten.
     pub(crate) share_lock: Mutex<()>,
-    /// See [`Self::pool_views`].
+    /// See [`Self::layout_view`].
     pub(crate) row_cache: RowCache,
     /// Whether all local drives are new, so that they hold no cluster state.
     pub(crate) fresh: bool,
-    /// Local drives that were formatted for newly added pools.
-    pub(crate) added: BTreeSet<DriveId>,
+    /// The drive arguments.
+    pub(crate) arguments: Arguments,
+    /// The parity in the startup configuration.
+    pub(crate) parity: ConfiguredParity,
     /// Requirements for drive directories.
     pub(crate) dir_policy: DirPolicy,
     /// Options for opening drives.
@@ -125,28 +121,17 @@ pub(crate) struct DirPolicy {
 }
 
 impl Topology {
-    /// Returns the handles of all drives but removed ones, in set order.
+    /// Returns the handles of all drives but removed ones, in order of number.
     pub fn handles(&self) -> impl Iterator<Item = &Arc<DriveHandle>> {
-        self.sets()
+        self.all_handles()
             .iter()
-            .flat_map(|set| &set.drives)
             .filter(|handle| !handle.is_removed())
-    }
-
-    /// Returns the handle at `index` in a set. `set` indexes the sets of all pools.
-    pub fn handle(&self, set: usize, index: usize) -> Option<&Arc<DriveHandle>> {
-        self.sets().get(set)?.drives.get(index)
     }
 
     /// Returns the handles of this node's drives, including offline ones.
     pub fn local_handles(&self) -> impl Iterator<Item = &Arc<DriveHandle>> {
         self.handles()
             .filter(|handle| handle.node() == self.node_id)
-    }
-
-    /// Returns the numbers of all listed pools.
-    pub fn pools(&self) -> BTreeSet<u16> {
-        self.sets().iter().map(|set| set.id.0).collect()
     }
 
     /// Returns all nodes that own a drive.
@@ -173,14 +158,13 @@ impl Topology {
     }
 
     /// Returns the local drives that count toward the read quorum.
-    pub(crate) fn intact_drives(&self) -> Vec<DrivePosition> {
+    pub(crate) fn intact_drives(&self) -> Vec<u16> {
         let mut drives = self.open_drives();
         drives.retain(|drive| {
             drive.rebuild_state() == RebuildState::InSync
                 && !matches!(drive.status(), Status::Offline(_))
         });
-        let position = |drive: &Arc<LocalDrive>| DrivePosition::from(&drive.identity());
-        drives.iter().map(position).collect()
+        drives.iter().map(|drive| drive.identity().number).collect()
     }
 
     /// Has this node's standalone drives check and repair their files in the background.
@@ -203,42 +187,31 @@ impl Topology {
     }
 }
 
-/// Discovers, formats and opens the drives of a single-node deployment.
+/// Discovers, formats and opens the drives of a single-node deployment. `limits` overrides each
+/// drive's share of the process limits.
 ///
 /// # Errors
 ///
-/// Fails if [`discover`] or [`DriveDiscovery::format_and_open`] does.
-pub fn open_single_node(config: &Config) -> Result<Topology, DiscoveryError> {
-    open_with_limits(config, None)
-}
-
-/// Like [`open_single_node`], but `limits` overrides each drive's share of the process limits.
-pub(crate) fn open_with_limits(
-    config: &Config,
+/// Fails if discovery or [`DriveDiscovery::format_and_open`] does.
+pub(crate) fn open_single_node(
+    config: &ResolvedConfig,
     limits: Option<Limits>,
 ) -> Result<Topology, DiscoveryError> {
-    if config.nodes.len() > 1 {
-        return Err(DiscoveryError::NotBootstrapped);
-    }
     let no_remote =
         |_, identity| Arc::new(OfflineDrive::new(identity, "not a node")) as Arc<dyn Drive>;
-    let mut discovery = ResolvedConfig::load(config, NodeId::new(1))?.discover()?;
-    if discovery.has_lost_metadata() {
-        // The registry names peers, and only a cluster's startup checks their drives.
-        return Err(DiscoveryError::NotBootstrapped);
-    }
+    let mut discovery = config.discover()?;
     discovery.limits = limits.unwrap_or(discovery.limits);
     discovery.format_and_open(None, no_remote)
 }
 
 /// The result of inspecting this node's drive directories.
 pub struct DriveDiscovery {
-    pub(crate) registry: Registry,
-    argument_paths: BTreeSet<PathBuf>,
+    registry: Registry,
+    arguments: Arguments,
     nodes: BTreeMap<NodeId, NodeAddress>,
-    pools: Vec<Pool>,
-    allow_weaker_pool: bool,
-    sets: Vec<SetLayout<Endpoint>>,
+    /// All drives, by number.
+    endpoints: Vec<Endpoint>,
+    parity: ConfiguredParity,
     node_id: NodeId,
     /// Whether the deployment has other nodes.
     has_peers: bool,
@@ -247,101 +220,88 @@ pub struct DriveDiscovery {
     pub secret_location: SecretLocation,
     /// The configured master keys. `None` skips the key check, for offline commands.
     pub keys: Option<KmsConfig>,
-    /// Pools last known to be pending. A blank directory in one is new rather than a lost drive.
-    pub(crate) pending_pools: BTreeSet<u16>,
-    /// Whether the peers report a deployment that is already in service.
-    pub(crate) joins_existing: bool,
     record: DeploymentRecord,
     dirs: Vec<DriveDir>,
     limits: Limits,
     metadata_dir: Option<MetadataDir>,
     /// The drives whose index the metadata directory lacks. Opening them starts their rebuild.
-    lost_metadata: BTreeSet<DrivePosition>,
+    lost_metadata: BTreeSet<u16>,
     /// The drives whose index was found, if the node has a metadata directory.
-    pub(crate) intact_metadata: BTreeSet<DrivePosition>,
+    pub(crate) intact_metadata: BTreeSet<u16>,
 }
 
-/// Inspects all drive directories of a node without writing. Blocks, with a timeout for hung
-/// drives.
-///
-/// # Errors
-///
-/// Fails if the directories are unusable or contradict the configuration.
-pub fn discover(config: &Config, node_id: NodeId) -> Result<DriveDiscovery, DiscoveryError> {
-    discover_with_arguments(config, node_id, local_paths(config, node_id))
-}
-
-/// Returns the paths of a node's drives.
-pub(crate) fn local_paths(config: &Config, node_id: NodeId) -> BTreeSet<PathBuf> {
-    let drives = config.pools.iter().flat_map(|pool| &pool.sets).flatten();
-    drives
-        .filter(|drive| drive.node == node_id)
-        .map(|drive| drive.path.clone())
-        .collect()
-}
-
-/// Like [`discover`], for a configuration in which the registry has added to the `argument_paths`.
-/// An unsuitable directory among those additions stays offline instead of failing the start,
-/// because only a running server can remove it.
-pub(crate) fn discover_with_arguments(
-    config: &Config,
-    node_id: NodeId,
-    argument_paths: BTreeSet<PathBuf>,
-) -> Result<DriveDiscovery, DiscoveryError> {
-    let mut sets = configured_sets(&config.pools);
-    let mut dirs = inspect_dirs(&sets, node_id, &argument_paths)?;
-    let record = DeploymentRecord::load(config, dirs.iter().map(|dir| &dir.path));
-    inspect::check_not_too_new(&dirs, record.deployment())?;
-    let has_peers = config.nodes.len() > 1;
-    if !has_peers {
-        reset_interrupted_formats(&mut dirs);
-        restore_pool_numbers(&mut sets, &mut dirs);
-    }
-    check_file_systems(&mut dirs, config.fs_policy)?;
-    let is_blank_node = most_common_deployment(&dirs).is_none();
-    if is_blank_node {
-        reject_unusable(&mut dirs, has_peers)?;
-    }
-    record.check_not_too_old()?;
-    if is_blank_node {
+impl ResolvedConfig {
+    /// Inspects all drive directories of this node without writing. Blocks, with a timeout for hung
+    /// drives.
+    ///
+    /// An unsuitable directory that only the registry names stays offline instead of failing the
+    /// start, because only a running server can remove it.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the directories are unusable or contradict the configuration.
+    pub(crate) fn discover(&self) -> Result<DriveDiscovery, DiscoveryError> {
+        let (config, node_id) = (&self.config, self.node_id);
+        let mut dirs = inspect_dirs(&self.endpoints, node_id, &self.arguments)?;
+        let record = DeploymentRecord::load(config, dirs.iter().map(|dir| &dir.path));
+        inspect::check_not_too_new(&dirs, record.deployment())?;
+        let has_peers = config.nodes.len() > 1;
         if !has_peers {
-            record.check_deployment(None)?;
+            reset_interrupted_formats(&mut dirs);
         }
-        let blanks = dirs.iter().filter(|dir| is_blank(dir));
-        record.check_blank_node(&blanks.map(|dir| dir.path.clone()).collect::<Vec<_>>())?;
-    } else if record.deployment().is_none() {
-        check_unambiguous(&dirs)?;
+        check_file_systems(&mut dirs, config.fs_policy)?;
+        let is_blank_node = most_common_deployment(&dirs).is_none();
+        if is_blank_node {
+            reject_unusable(&mut dirs, has_peers)?;
+        }
+        record.check_not_too_old()?;
+        if is_blank_node {
+            // Nothing could rebuild the drives.
+            if !has_peers || self.registry.code.parity == 0 {
+                record.check_deployment(None)?;
+            }
+            if !has_peers && let Ok(recorded) = DeploymentId::parse(&self.registry.deployment) {
+                return Err(DiscoveryError::OnlyRegistry(recorded));
+            }
+            // A mistyped pattern must not replace all drives of a node by new directories.
+            let changed = &self.arguments.changed_paths;
+            if let Some(dir) = dirs.iter().find(|dir| changed.contains_key(&dir.number)) {
+                return Err(DiscoveryError::Unusable {
+        path: dir.path.clone(),
+        found: "this path is not registered, and has none of this node's drives; correct the \
+                            arguments, or mount the drives".to_owned(),
+    });
+            }
+            let blanks = dirs.iter().filter(|dir| is_blank(dir));
+            record.check_blank_node(&blanks.map(|dir| dir.path.clone()).collect::<Vec<_>>())?;
+            capacity::check_capacity(&dirs)?;
+        } else if record.deployment().is_none() {
+            check_unambiguous(&dirs)?;
+        }
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let limits = Limits::shared_by(dirs.len(), descriptors_max(), memory_max())
+            .with_read_share(dirs.len(), memory_max(), cores);
+        let mut discovery = DriveDiscovery {
+            registry: self.registry.clone(),
+            arguments: self.arguments.clone(),
+            nodes: config.nodes.clone(),
+            endpoints: self.endpoints.clone(),
+            parity: config.parity,
+            node_id,
+            has_peers,
+            fs_policy: config.fs_policy,
+            secret_location: SecretLocation::from_config(config),
+            keys: Some(config.keys.clone()),
+            record,
+            dirs,
+            limits,
+            metadata_dir: None,
+            lost_metadata: BTreeSet::new(),
+            intact_metadata: BTreeSet::new(),
+        };
+        discovery.check_metadata_dir(config.metadata_dir.as_deref())?;
+        Ok(discovery)
     }
-    capacity::check_capacity(&dirs)?;
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let limits = Limits::shared_by(dirs.len(), descriptors_max(), memory_max()).with_read_share(
-        dirs.len(),
-        memory_max(),
-        cores,
-    );
-    let mut discovery = DriveDiscovery {
-        registry: Registry::default(),
-        argument_paths,
-        nodes: config.nodes.clone(),
-        pools: config.pools.clone(),
-        allow_weaker_pool: config.allow_weaker_pool,
-        sets,
-        node_id,
-        has_peers,
-        fs_policy: config.fs_policy,
-        secret_location: SecretLocation::from_config(config),
-        keys: Some(config.keys.clone()),
-        pending_pools: BTreeSet::new(),
-        joins_existing: false,
-        record,
-        dirs,
-        limits,
-        metadata_dir: None,
-        lost_metadata: BTreeSet::new(),
-        intact_metadata: BTreeSet::new(),
-    };
-    discovery.check_metadata_dir(config.metadata_dir.as_deref())?;
-    Ok(discovery)
 }
 
 impl DriveDiscovery {
@@ -372,7 +332,7 @@ impl DriveDiscovery {
         self.record.check_deployment(Some(deployment))
     }
 
-    /// Loads the cluster secret of the drives' deployment. Blocks like [`discover`].
+    /// Loads the cluster secret of the drives' deployment. Blocks, with a timeout.
     ///
     /// # Errors
     ///
@@ -401,8 +361,7 @@ impl DriveDiscovery {
         blanks.map(|dir| dir.path.clone()).collect()
     }
 
-    /// Formats the eligible blank directories and opens all usable drives. Blocks like
-    /// [`discover`].
+    /// Formats the eligible blank directories and opens all usable drives. Blocks, with a timeout.
     ///
     /// `decision` is the deployment ID and secret that the nodes agreed on; a single node needs
     /// none. `remote` creates the client for another node's drive, of which only the position is
@@ -417,7 +376,6 @@ impl DriveDiscovery {
         decision: Option<(DeploymentId, ClusterSecret)>,
         remote: impl Fn(NodeId, Identity) -> Arc<dyn Drive>,
     ) -> Result<Topology, DiscoveryError> {
-        self.check_pending_pools()?;
         let known = self.deployment();
         let (agreed, secret) = decision.unzip();
         let deployment = match agreed.or(known) {
@@ -425,7 +383,7 @@ impl DriveDiscovery {
             None if self.has_peers => return Err(DiscoveryError::NotBootstrapped),
             None => DeploymentId::from_bytes(random()?),
         };
-        let (pools, blank) = self.match_directories(deployment)?;
+        self.match_directories(deployment)?;
         let secret = match secret {
             Some(agreed) => agreed,
             None if known.is_some() => self.secret()?,
@@ -438,16 +396,10 @@ impl DriveDiscovery {
         }
         self.secret_location.persist(&secret)?;
         let mut topology = self.empty_topology(deployment, secret, required_keys, &remote);
-        self.format(&topology, &pools)?;
+        self.format(&topology)?;
         topology.dir_policy.requires_mount = has_mounts(&self.dirs);
-        self.open_into(&mut topology, &pools)?;
-        if topology.fresh && !self.has_peers {
-            check_read_quorum(&self.dirs, &self.sets, &pools)?;
-        }
+        self.open_into(&mut topology)?;
         reopen_rolled_back(&topology);
-        if known.is_some() && pools.len() + blank.len() > 1 {
-            self.add_pools(&mut topology)?;
-        }
         write_mount_markers(&self.dirs);
         let open = topology
             .local_handles()
@@ -457,6 +409,10 @@ impl DriveDiscovery {
             deployment,
             open.map(|handle| handle.path()).chain(metadata_dir),
         );
+        if topology.fresh {
+            // The next start must keep these numbers, even if its arguments differ.
+            topology.store_registry(topology.registry());
+        }
         // From now on an empty drive is a replacement.
         topology.options.initial_state = RebuildState::Rebuilding;
         // A running node cannot tell a new SSD from one that is about to return.
@@ -467,29 +423,15 @@ impl DriveDiscovery {
         Ok(topology)
     }
 
-    /// Assigns the directories to drive positions. Returns the pools to open, and those whose local
-    /// directories are all blank.
-    fn match_directories(
-        &mut self,
-        deployment: DeploymentId,
-    ) -> Result<(BTreeSet<u16>, BTreeSet<u16>), DiscoveryError> {
-        let known = self.deployment();
+    /// Assigns the directories to drive numbers, and rejects those that must not be used.
+    fn match_directories(&mut self, deployment: DeploymentId) -> Result<(), DiscoveryError> {
         self.check_recorded(deployment)?;
-        if known.is_some() {
-            check_set_sizes(&self.dirs, deployment, &self.sets)?;
-            assign_positions(&mut self.dirs, deployment, &self.sets, self.node_id);
+        if self.deployment().is_some() {
+            assign_positions(&mut self.dirs, deployment, &self.endpoints, self.node_id);
+            self.defer_replacements();
+            self.check_can_serve()?;
         }
-        let mut pools: BTreeSet<u16> = self.sets.iter().map(|set| set.id.0).collect();
-        let blank = match known {
-            Some(_) => self.blank_pools(&pools),
-            None => BTreeSet::new(),
-        };
-        pools.retain(|pool| !blank.contains(pool));
-        if known.is_some() {
-            self.defer_replacements(&pools);
-            self.check_can_serve(&pools)?;
-        }
-        Ok((pools, blank))
+        Ok(())
     }
 
     /// Builds the topology with no local drive attached.
@@ -511,12 +453,22 @@ impl DriveDiscovery {
                 RebuildState::Rebuilding
             },
             metadata_dir: self.metadata_dir.clone(),
+            has_parity: Arc::new(self.has_parity().into()),
             failpoints: drive::Failpoints::from_env(),
             ..Options::new(secret.drive_secret())
         };
         let traces = Broadcaster::new();
-        let sets = self.sets.iter();
-        let sets = sets.map(|set| empty_set(deployment, self.node_id, set, &traces, remote));
+        let drives = (0..).zip(self.endpoints.clone()).map(|(number, endpoint)| {
+            let identity = unidentified(deployment, number);
+            Arc::new(if endpoint.node == self.node_id {
+                DriveHandle::new_offline(endpoint, identity, &traces)
+            } else {
+                let drive = remote(endpoint.node, identity);
+                DriveHandle::new_remote(endpoint, drive)
+            })
+        });
+        let mut registry = self.registry.clone();
+        registry.deployment = deployment.to_string();
         Topology {
             deployment,
             secret,
@@ -527,16 +479,16 @@ impl DriveDiscovery {
             required_keys: Mutex::new(required_keys),
             node_id: self.node_id,
             hardware: Hardware {
-                sets: sets.collect(),
+                drives: drives.collect(),
                 nodes: self.nodes.clone(),
-                registry: self.registry.clone(),
-                argument_paths: self.argument_paths.clone(),
+                registry,
                 ..Hardware::default()
             },
+            arguments: self.arguments.clone(),
+            parity: self.parity,
             released_drives: Mutex::default(),
             share_lock: Mutex::default(),
             fresh,
-            added: BTreeSet::new(),
             dir_policy: DirPolicy {
                 requires_mount: false,
                 fs_policy: self.fs_policy,
@@ -546,40 +498,37 @@ impl DriveDiscovery {
         }
     }
 
-    /// Returns the pools whose local directories are all blank, because they are new or lost.
-    fn blank_pools(&self, pools: &BTreeSet<u16>) -> BTreeSet<u16> {
-        let is_blank = |pool: &&u16| {
-            let mut dirs = self.dirs.iter().filter(|dir| dir.pool == **pool).peekable();
-            dirs.peek().is_some() && dirs.all(is_blank)
-        };
-        pools.iter().filter(is_blank).copied().collect()
+    /// Returns the erasure code of the layout when this node last ran.
+    fn geometry(&self) -> Geometry {
+        self.registry.code.geometry(self.parity)
     }
 
-    /// Checks that this node can serve: with any drive in a cluster, or else with one readable
-    /// pool. The error describes one of `pools`.
-    fn check_can_serve(&self, pools: &BTreeSet<u16>) -> Result<(), DiscoveryError> {
+    /// Whether all rows had parity when this node last ran.
+    pub(crate) fn has_parity(&self) -> bool {
+        self.registry.code.parity > 0
+    }
+
+    /// Checks that this node can serve: with any drive in a cluster, or else with enough for one row.
+    fn check_can_serve(&self) -> Result<(), DiscoveryError> {
         if self.has_peers {
             check_any_usable(&self.dirs)
-        } else if self.has_readable_pool() {
-            Ok(())
         } else {
-            check_read_quorum(&self.dirs, &self.sets, pools)
+            check_read_quorum(&self.dirs, self.geometry())
         }
     }
 
-    /// Defers the formatting of replacement drives, unless this node cannot start without them.
-    ///
-    /// Whether a drive can be rebuilt depends on remote drives, which are not reachable yet.
-    fn defer_replacements(&mut self, pools: &BTreeSet<u16>) {
-        let dirs = |pool: u16| self.dirs.iter().filter(move |dir| dir.pool == pool);
-        let usable =
-            |dir: &&DriveDir| dir.rejection.is_none() && drive_format(&dir.found).is_some();
-        let is_intact = |pool: &u16| 2 * dirs(*pool).filter(usable).count() > dirs(*pool).count();
-        let has_intact_pool = (pools - &self.pending_pools).iter().any(is_intact);
-        // Formatting would hide that a pool is lost, and take the place of its missing mounts.
-        self.defer_formatting(&self.possibly_unreadable_pools(pools));
-        if self.has_peers && has_intact_pool {
-            self.defer_formatting(&(pools - &self.pending_pools));
+    /// Leaves the formatting of replacement drives to the running node, which knows whether their
+    /// rows can be rebuilt. The exceptions are a cluster node that cannot start without them, and a
+    /// single node on which any row can be rebuilt.
+    fn defer_replacements(&mut self) {
+        let missing = self.dirs.iter().filter(|dir| !is_usable(dir)).count();
+        let defers = if self.has_peers {
+            2 * missing < self.dirs.len()
+        } else {
+            worst_case_intact(self.geometry(), missing) < drives_to_read(self.geometry())
+        };
+        if defers {
+            self.defer_formatting();
         }
     }
 
@@ -588,21 +537,20 @@ impl DriveDiscovery {
         if let Some(dir) = &mut self.metadata_dir {
             dir.may_rebuild = false;
         }
-        let pools = self.sets.iter().map(|set| set.id.0).collect();
-        self.defer_formatting(&pools);
+        self.defer_formatting();
     }
 
-    fn defer_formatting(&mut self, pools: &BTreeSet<u16>) {
+    fn defer_formatting(&mut self) {
         let dirs = self.dirs.iter_mut();
-        let blank = dirs.filter(|dir| pools.contains(&dir.pool) && is_blank(dir));
+        let blank = dirs.filter(|dir| is_blank(dir));
         blank.for_each(|dir| dir.reject(EMPTY_DIR));
     }
 
-    fn log_formatting(&self, topology: &Topology, pools: &BTreeSet<u16>) {
-        let dirs = self.dirs.iter().filter(|dir| pools.contains(&dir.pool));
+    fn log_formatting(&self, topology: &Topology) {
+        let dirs = self.dirs.iter();
         let selected = dirs.filter(|dir| dir.rejection.is_none() && is_blank(dir));
         let paths: Vec<&PathBuf> = selected.map(|dir| &dir.path).collect();
-        let purpose = if topology.fresh && !self.joins_existing {
+        let purpose = if topology.fresh && self.registry.revision == 0 {
             "a new deployment"
         } else {
             "an existing deployment"
@@ -614,62 +562,56 @@ impl DriveDiscovery {
         }
     }
 
-    /// Formats the blank directories of `pools`.
+    /// Formats the blank directories.
     ///
-    /// A failure normally leaves that drive offline. It is fatal in a new pool of a single node,
+    /// A failure normally leaves that drive offline. It is fatal on a new single node,
     /// and if a new node is left without a majority of its drives, which it needs to reconstruct
     /// the cluster secret.
-    fn format(&mut self, topology: &Topology, pools: &BTreeSet<u16>) -> Result<(), DiscoveryError> {
-        self.log_formatting(topology, pools);
-        let new = self.blank_pools(pools);
+    fn format(&mut self, topology: &Topology) -> Result<(), DiscoveryError> {
+        self.log_formatting(topology);
         let mut usable = self.blank_dirs().len();
         let total = self.dir_count();
-        let selected = self.dirs.iter().filter(|dir| pools.contains(&dir.pool));
         // Undo an interrupted format completely first: drives from two attempts would belong to
         // different deployments.
-        for dir in selected.filter(|dir| dir.partly_formatted) {
+        for dir in self.dirs.iter().filter(|dir| dir.partly_formatted) {
             let path = dir.path.clone();
             drive::unformat(&path).map_err(|source| drive::FormatError::Io { path, source })?;
         }
-        let dirs = self.dirs.iter_mut();
-        let dirs = dirs.filter(|dir| dir.rejection.is_none() && pools.contains(&dir.pool));
-        for dir in dirs {
-            let set = self.sets.get(dir.set);
-            if let (Some(set), PathState::Empty { .. } | PathState::Missing) = (set, &dir.found) {
-                let drive = DriveId::from_bytes(random()?);
-                let identity = identity_at(topology.deployment, set.id, dir.index, drive);
-                let geometry = set.classes.standard;
-                let secret = &topology.options.secret;
-                let note = topology.initial_share_file(dir.set, dir.index);
-                match drive::format(&dir.path, &identity, geometry, secret, note.as_deref()) {
-                    Ok(created) => dir.found = PathState::Formatted(created),
-                    Err(error) => {
-                        usable -= 1;
-                        let too_few = topology.fresh && 2 * usable <= total;
-                        if too_few || !self.has_peers && new.contains(&dir.pool) {
-                            return Err(error.into());
-                        }
-                        dir.reject(without_path(&error.to_string(), &dir.path));
+        let standalone = self.registry.code.width == 1;
+        for dir in self
+            .dirs
+            .iter_mut()
+            .filter(|dir| dir.rejection.is_none() && is_blank(dir))
+        {
+            let identity = Identity {
+                deployment: topology.deployment,
+                drive: DriveId::from_bytes(random()?),
+                number: dir.number,
+            };
+            let secret = &topology.options.secret;
+            let share = topology.initial_share_file(dir.number);
+            match drive::format(&dir.path, &identity, standalone, secret, share.as_deref()) {
+                Ok(created) => dir.found = PathState::Formatted(created),
+                Err(error) => {
+                    usable -= 1;
+                    if topology.fresh && (2 * usable <= total || !self.has_peers) {
+                        return Err(error.into());
                     }
+                    dir.reject(without_path(&error.to_string(), &dir.path));
                 }
             }
         }
         Ok(())
     }
 
-    /// Opens the drives of `pools` in parallel.
-    fn open_into(
-        &mut self,
-        topology: &mut Topology,
-        pools: &BTreeSet<u16>,
-    ) -> Result<(), DiscoveryError> {
+    /// Opens the drives in parallel.
+    fn open_into(&mut self, topology: &mut Topology) -> Result<(), DiscoveryError> {
         let options = &topology.options;
-        let is_selected = |dir: &DriveDir| pools.contains(&dir.pool);
         let work = |dir: &DriveDir| {
             let path = dir.path.clone();
             let options = options.clone();
             let identity = drive_format(&dir.found).map(|drive| drive.identity.clone());
-            let identity = identity.filter(|_| dir.rejection.is_none() && is_selected(dir));
+            let identity = identity.filter(|_| dir.rejection.is_none());
             move || identity.map(|identity| (open_drive(&path, &identity, &options), identity))
         };
         let jobs = self.dirs.iter().map(work).collect();
@@ -682,22 +624,22 @@ impl DriveDiscovery {
                 None => dir.reject("timed out opening the drive"),
             }
         }
-        self.check_can_serve(pools)?;
-        for dir in self.dirs.iter().filter(|dir| is_selected(dir)) {
+        self.check_can_serve()?;
+        for dir in &self.dirs {
             let Some(reason) = &dir.rejection else {
                 continue;
             };
             tracing::error!(path = %dir.path.display(), reason, "drive is offline");
             let is_member = |drive: &&DriveFormat| drive.identity.deployment == topology.deployment;
             let member = drive_format(&dir.found).filter(is_member);
-            let member = member.and_then(|drive| find_position(topology.sets(), &drive.identity));
-            let local_handle = |(set, index): (usize, usize)| {
-                let handle = topology.handle(set, index);
+            let member = member.map(|drive| drive.identity.number);
+            let local_handle = |number| {
+                let handle = topology.drive(number);
                 handle.filter(|handle| handle.node() == topology.node_id)
             };
             let handle = member
                 .and_then(local_handle)
-                .or_else(|| local_handle((dir.set, dir.index)));
+                .or_else(|| local_handle(dir.number));
             if let Some(handle) = handle.filter(|handle| handle.local().is_none()) {
                 handle.detach(reason);
             }
@@ -706,54 +648,21 @@ impl DriveDiscovery {
     }
 }
 
-/// Runs a drive operation to completion from a blocking thread.
-fn block_on<T>(work: impl Future<Output = T>) -> Result<T, DiscoveryError> {
-    let mut runtime = tokio::runtime::Builder::new_current_thread();
-    let runtime = runtime.enable_time().build();
-    Ok(runtime
-        .map_err(|_| DiscoveryError::Interrupted)?
-        .block_on(work))
-}
-
 /// Attaches a drive at the position recorded in its identity.
 fn attach_drive(topology: &mut Topology, dir: &DriveDir, drive: LocalDrive, identity: &Identity) {
     if drive.status() == Status::ReadOnly {
         tracing::error!(path = %dir.path.display(), "drive is read-only");
     }
-    let pos = find_position(topology.sets(), identity);
-    let handle =
-        pos.and_then(|(set, index)| topology.hardware.sets.get_mut(set)?.drives.get_mut(index));
-    if let Some(handle) = handle {
+    if let Some(handle) = topology
+        .hardware
+        .drives
+        .get_mut(usize::from(identity.number))
+    {
         let endpoint = Endpoint {
             node: topology.node_id,
             path: dir.path.clone(),
         };
         *handle = Arc::new(DriveHandle::new_local(endpoint, drive, &topology.traces));
-    }
-}
-
-/// Builds a set of handles whose drives are not identified yet.
-fn empty_set(
-    deployment: DeploymentId,
-    node_id: NodeId,
-    set: &SetLayout<Endpoint>,
-    traces: &TraceChannel,
-    remote: &impl Fn(NodeId, Identity) -> Arc<dyn Drive>,
-) -> SetLayout<Arc<DriveHandle>> {
-    let handle = |(index, endpoint): (usize, &Endpoint)| {
-        let identity = identity_at(deployment, set.id, index, UNKNOWN_DRIVE_ID);
-        Arc::new(if endpoint.node == node_id {
-            DriveHandle::new_offline(endpoint.clone(), identity, traces)
-        } else {
-            let drive = remote(endpoint.node, identity);
-            DriveHandle::new_remote(endpoint.clone(), drive)
-        })
-    };
-    SetLayout {
-        id: set.id,
-        pattern: set.pattern.clone(),
-        classes: set.classes,
-        drives: set.drives.iter().enumerate().map(handle).collect(),
     }
 }
 

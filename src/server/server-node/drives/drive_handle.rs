@@ -1,4 +1,4 @@
-//! A stable handle to whichever drive currently occupies a position in an erasure set.
+//! A stable handle to whichever drive currently has a given number.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -29,28 +29,21 @@ pub const UNKNOWN_DRIVE_ID: DriveId = DriveId::from_bytes([0; 16]);
 pub(crate) const REMOVED_REASON: &str =
     "drive was removed from the deployment; erase it before you add it again";
 
-/// Builds the identity of a drive at the given position.
-pub(crate) fn identity_at(
-    deployment: DeploymentId,
-    set_id: (u16, u16),
-    index: usize,
-    drive: DriveId,
-) -> Identity {
-    let (pool, set) = set_id;
+/// Returns the identity of a drive of which only the number is known.
+pub(crate) fn unidentified(deployment: DeploymentId, number: u16) -> Identity {
     Identity {
         deployment,
-        drive,
-        pool,
-        set,
-        drive_index: u8::try_from(index).unwrap_or(u8::MAX),
+        drive: UNKNOWN_DRIVE_ID,
+        number,
     }
 }
 
-/// A drive position in an erasure set, usable as a [`Drive`].
+/// A drive number of the layout, usable as a [`Drive`].
 ///
 /// The drive behind the handle can be replaced at runtime. Each request goes to the drive that is
 /// attached when it starts, and completes on that drive.
 pub struct DriveHandle {
+    number: u16,
     endpoint: Endpoint,
     // Held only while a request is submitted, which never blocks.
     backend: RwLock<Backend>,
@@ -71,9 +64,9 @@ enum Backend {
 }
 
 impl Backend {
-    fn local(drive: LocalDrive, node: NodeId) -> Self {
+    fn local(drive: Arc<LocalDrive>, node: NodeId) -> Self {
         let backing = find_backing(&drive, node);
-        Self::Local(Arc::new(drive), backing)
+        Self::Local(drive, backing)
     }
 
     fn drive(&self) -> &dyn Drive {
@@ -98,7 +91,7 @@ impl DriveHandle {
 
     /// Creates a handle for an open local drive.
     pub(crate) fn new_local(endpoint: Endpoint, drive: LocalDrive, traces: &TraceChannel) -> Self {
-        let backend = Backend::local(drive, endpoint.node);
+        let backend = Backend::local(Arc::new(drive), endpoint.node);
         Self::new(endpoint, backend, Some(traces))
     }
 
@@ -109,6 +102,7 @@ impl DriveHandle {
 
     fn new(endpoint: Endpoint, backend: Backend, traces: Option<&TraceChannel>) -> Self {
         Self {
+            number: backend.drive().identity().number,
             tracer: traces.map(|traces| DriveTracer::new(traces, &endpoint.path)),
             is_removed: AtomicBool::new(endpoint.node == NO_NODE),
             stores_state: AtomicBool::new(true),
@@ -134,6 +128,11 @@ impl DriveHandle {
             Some(tracer) => tracer.trace(name, Instant::now(), op(backend.drive())),
             None => op(backend.drive()),
         }
+    }
+
+    /// Returns the drive's number in the layout and the registry.
+    pub fn number(&self) -> u16 {
+        self.number
     }
 
     /// Returns the node that owns this position.
@@ -192,7 +191,7 @@ impl DriveHandle {
     }
 
     /// Attaches a local drive, which receives all further requests.
-    pub(crate) fn attach(&self, drive: LocalDrive) {
+    pub(crate) fn attach(&self, drive: Arc<LocalDrive>) {
         *self.backend.write() = Backend::local(drive, self.node());
         self.attached_at_ms.store(clock_ms(), Ordering::Relaxed);
     }
@@ -203,7 +202,7 @@ impl DriveHandle {
     }
 
     /// Attaches a returning or replacement drive, and counts the reattachment.
-    pub(crate) fn reattach(&self, drive: LocalDrive) {
+    pub(crate) fn reattach(&self, drive: Arc<LocalDrive>) {
         self.attach(drive);
         self.reattachments.fetch_add(1, Ordering::Relaxed);
     }

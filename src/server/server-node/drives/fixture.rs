@@ -32,8 +32,9 @@ use types::{
     Timestamp, VersionId,
 };
 
+use crate::cluster::ResolvedConfig;
 use crate::drives::activation::{activate, readmit, rebuild_target};
-use crate::drives::discovery::{Topology, open_with_limits};
+use crate::drives::discovery::{Topology, open_single_node};
 use crate::drives::reattach;
 use crate::drives::state_init::{rebuilding_drives, register_drives};
 use crate::drives::store_setup::open_store;
@@ -130,8 +131,13 @@ impl TestNode {
         let drives = (0..DRIVES).map(|index| dir.join(format!("{index}")).into_os_string());
         let command = ["sarsen", "server"].map(OsString::from);
         let config = load(command.into_iter().chain(drives), &DevEnvironment).unwrap();
-        let topology =
-            tokio::task::spawn_blocking(move || open_with_limits(&config, Some(limits))).await;
+        let topology = tokio::task::spawn_blocking(move || {
+            open_single_node(
+                &ResolvedConfig::load(&config, NodeId::new(1))?,
+                Some(limits),
+            )
+        })
+        .await;
         let topology = topology.unwrap().unwrap();
         let config = ClusterStateConfig::single_node(topology.drives(), topology.secret.clone(), 1);
         let cluster_state = ClusterState::open(config).await.unwrap();
@@ -425,8 +431,9 @@ impl TestNode {
                 return self.assert_records_match(context).await;
             }
         }
-        let status: Vec<Status> = self.topology.sets()[0]
-            .drives
+        let status: Vec<Status> = self
+            .topology
+            .all_handles()
             .iter()
             .map(|drive| drive.status())
             .collect();
@@ -439,14 +446,14 @@ impl TestNode {
         let rebuilding = rebuilding_drives(&self.topology);
         readmit(&self.topology, &self.cluster_state, &self.store).await;
         for drive in &rebuilding {
-            let target = rebuild_target(&self.topology, drive, &self.cluster_state);
+            let target = rebuild_target(drive, &self.cluster_state);
             assert!(target.is_some(), "a rebuilding drive was not admitted");
         }
         let verified = self.store.healer().rebuild_all().await;
         let mut scan = self.store.healer().scan(None);
         while scan.step().await {}
         for drive in rebuilding_drives(&self.topology) {
-            let target = rebuild_target(&self.topology, &drive, &self.cluster_state);
+            let target = rebuild_target(&drive, &self.cluster_state);
             if target.is_some_and(|target| verified.contains(&target)) {
                 activate(&self.topology, &self.cluster_state, &drive).await;
             }

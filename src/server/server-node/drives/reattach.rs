@@ -26,11 +26,9 @@ use crate::drives::degraded::{self, drives_needed};
 use crate::drives::discovery::{
     DirPolicy, EMPTY_DIR, MOUNT_MISSING, Topology, check_outside_minio, open_drive, random,
 };
-use crate::drives::drive_handle::{
-    DriveHandle, UNKNOWN_DRIVE_ID, close_in_background, identity_at,
-};
-use crate::drives::pool_view::PoolView;
-use crate::drives::state_init::{ABANDONED_POOL_REASON, drive_entry, is_quorum_member};
+use crate::drives::drive_handle::{DriveHandle, close_in_background, unidentified};
+use crate::drives::layout_view::LayoutView;
+use crate::drives::state_init::{drive_entry, is_quorum_member};
 
 /// Interval between probes of a drive.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
@@ -49,8 +47,6 @@ const NO_REBUILD_QUORUM: &str = "the directory is empty, and too few healthy dri
      original drive";
 /// Offline reason for a drive whose log is behind the position that peers recorded.
 const ROLLED_BACK: &str = "drive has lost acknowledged writes";
-/// Offline reason for a drive of a pending pool, which is not probed.
-const POOL_PENDING: &str = "pool is pending; restart this node to detect the drive";
 /// Offline reason for the empty directory of a drained drive, which is not formatted again.
 const DRAINED: &str = "the drive was drained and erased; run `sarsen admin layout remove`";
 /// Offline reason for a drive that cannot be rebuilt.
@@ -79,16 +75,13 @@ pub fn spawn_probes(monitor: &Arc<DriveMonitor>) -> JoinSet<()> {
         let mut probes = JoinSet::new();
         let mut probed = BTreeSet::new();
         loop {
-            for (number, set) in monitor.topology.sets().iter().enumerate() {
-                for (index, handle) in set.drives.iter().enumerate() {
-                    if handle.node() == monitor.topology.node_id && probed.insert((number, index)) {
-                        probes.spawn(probe_loop(
-                            Arc::clone(&monitor),
-                            number,
-                            index,
-                            handle.local().is_none(),
-                        ));
-                    }
+            for handle in monitor.topology.local_handles() {
+                if probed.insert(handle.number()) {
+                    probes.spawn(probe_loop(
+                        Arc::clone(&monitor),
+                        handle.number(),
+                        handle.local().is_none(),
+                    ));
                 }
             }
             sleep(ADDED_DRIVE_POLL_INTERVAL).await;
@@ -98,7 +91,7 @@ pub fn spawn_probes(monitor: &Arc<DriveMonitor>) -> JoinSet<()> {
 }
 
 /// Startup, or the operator's request to add the drive, counts as the first probe.
-async fn probe_loop(monitor: Arc<DriveMonitor>, set: usize, index: usize, was_blank: bool) {
+async fn probe_loop(monitor: Arc<DriveMonitor>, number: u16, was_blank: bool) {
     let mut probe = ProbeState {
         was_blank,
         ..ProbeState::default()
@@ -107,7 +100,7 @@ async fn probe_loop(monitor: Arc<DriveMonitor>, set: usize, index: usize, was_bl
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         ticks.tick().await;
-        monitor.probe(set, index, &mut probe).await;
+        monitor.probe(number, &mut probe).await;
     }
 }
 
@@ -218,7 +211,7 @@ async fn run_on_thread<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'sta
 }
 
 /// An open drive that is closed in the background if it is dropped before being attached.
-struct UnattachedDrive(Option<LocalDrive>);
+struct UnattachedDrive(Option<Arc<LocalDrive>>);
 
 impl Drop for UnattachedDrive {
     fn drop(&mut self) {
@@ -243,12 +236,8 @@ pub(crate) fn close(mut drive: Arc<LocalDrive>) -> u64 {
 impl DriveMonitor {
     /// Probes one drive position. Closes a failed drive, so that it can be unmounted, and attaches
     /// a usable one.
-    pub(crate) async fn probe(&self, set: usize, index: usize, probe: &mut ProbeState) {
-        let Some(handle) = self
-            .topology
-            .handle(set, index)
-            .filter(|handle| !handle.is_removed())
-        else {
+    pub(crate) async fn probe(&self, number: u16, probe: &mut ProbeState) {
+        let Some(handle) = self.topology.drive(number) else {
             return;
         };
         // Read this before the drive's own position, so that concurrent writes do not look like a
@@ -284,7 +273,7 @@ impl DriveMonitor {
             };
             self.close(handle, &reason, probe).await;
         }
-        if let Err(reason) = self.try_reattach(set, index, handle, probe).await {
+        if let Err(reason) = self.try_reattach(handle, probe).await {
             probe.was_blank = false;
             handle.detach(&reason);
             if probe.logged_reason.as_ref() != Some(&reason) {
@@ -299,7 +288,7 @@ impl DriveMonitor {
     fn is_new_replacement(&self, drive: &LocalDrive) -> bool {
         let entry = drive_entry(&drive.identity());
         let view = self.cluster_state.view();
-        let assigned = view.assignments.get(&(entry.pool, entry.set, entry.index));
+        let assigned = view.assignments.get(&entry.number);
         drive.rebuild_state() == RebuildState::Rebuilding
             && assigned.is_some_and(|assigned| !assigned.in_quorum && assigned.drive == entry.drive)
     }
@@ -307,12 +296,10 @@ impl DriveMonitor {
     /// Returns the log position that other nodes recorded for a drive. They may report it only
     /// after the drive has been opened and trusted.
     fn position_seen_by_peers(&self, identity: &Identity) -> u64 {
-        let mut handles = self.topology.pool_drives(identity.pool);
-        if handles.any(|(_, handle)| handle.node() != self.topology.node_id) {
-            self.store
-                .known_log_position(identity.pool, self.topology.number_of(identity))
-        } else {
+        if self.topology.is_single_node() {
             0
+        } else {
+            self.store.known_log_position(identity.number)
         }
     }
 
@@ -339,27 +326,16 @@ impl DriveMonitor {
     /// Also returns `Ok` if the decision is left to a later probe.
     async fn try_reattach(
         &self,
-        set: usize,
-        index: usize,
         handle: &DriveHandle,
         probe: &mut ProbeState,
     ) -> Result<(), String> {
-        if self
-            .cluster_state
-            .view()
-            .is_abandoned(handle.identity().pool)
-        {
-            return Err(ABANDONED_POOL_REASON.to_owned());
-        }
-        if !self.cluster_state.view().has_pool(handle.identity().pool) {
-            return Err(POOL_PENDING.to_owned());
-        }
+        let number = handle.number();
         let path = handle.path().to_owned();
         let inspected = run_on_thread(move || {
             check_outside_minio(&path).map(|()| (inspect(&path), unsupported_fs(&path)))
         })
         .await;
-        let (found, fs_problem) = inspected.ok_or("failed to inspect the directory")??;
+        let (mut found, fs_problem) = inspected.ok_or("failed to inspect the directory")??;
         if let PathState::TooNew(_, deployment) = found {
             if deployment != self.topology.deployment {
                 return Err("drive belongs to another deployment".to_owned());
@@ -371,11 +347,15 @@ impl DriveMonitor {
         if let Some(reason) = fs_problem.filter(|reason| !policy.fs_policy.allows(reason)) {
             return Err(reason.to_owned());
         }
-        let expected = self.expected_identities(set, index, probe);
-        let can_rebuild = self.can_rebuild(&handle.identity());
+        let expected = self.expected_identities(number, probe);
+        if found == PathState::Missing && self.may_create(number) {
+            found = PathState::Empty { mounted: false };
+        }
+        // Otherwise the missing drive may hold the only copy of some data, so its number stays reserved.
+        let can_rebuild = self.layout_view().can_rebuild(number);
         let identity = match classify(&found, &expected, policy, can_rebuild) {
             ProbeResult::Unusable(reason) => return Err(reason),
-            ProbeResult::Blank if self.is_drained(&handle.identity()) => {
+            ProbeResult::Blank if self.cluster_state.view().layout.is_drained(number) => {
                 return Err(DRAINED.to_owned());
             }
             ProbeResult::Blank if !probe.format_backoff.has_elapsed(Instant::now()) => {
@@ -387,7 +367,7 @@ impl DriveMonitor {
                 handle.detach(EMPTY_DIR);
                 return Ok(());
             }
-            ProbeResult::Blank => self.format(set, index, handle, probe).await?,
+            ProbeResult::Blank => self.format(handle, probe).await?,
             ProbeResult::Drive(identity) => identity,
         };
         probe.was_blank = false;
@@ -405,61 +385,51 @@ impl DriveMonitor {
         result
     }
 
-    fn is_drained(&self, drive: &Identity) -> bool {
-        let state = self.cluster_state.view();
-        state
-            .layouts
-            .get(&drive.pool)
-            .is_some_and(|layout| layout.is_drained(layout.number_of(drive.set, drive.drive_index)))
+    /// Returns whether a drive is new and comes from a pattern in the arguments, so that its directory
+    /// is created as on a first start. A plain path may be a stray word on the command line.
+    fn may_create(&self, number: u16) -> bool {
+        let mut groups = self.topology.drive_groups().iter();
+        !self.cluster_state.view().assignments.contains_key(&number)
+            && groups.any(|group| {
+                group.awaits_plan && group.drives.contains(&number) && group.args.contains("...")
+            })
     }
 
     /// Returns the acceptable drives: the assigned one, and a freshly formatted replacement.
-    fn expected_identities(&self, set: usize, index: usize, probe: &ProbeState) -> Vec<Identity> {
-        let Some(set) = self.topology.sets().get(set) else {
-            return Vec::new();
-        };
-        let pos = identity_at(self.topology.deployment, set.id, index, UNKNOWN_DRIVE_ID);
+    fn expected_identities(&self, number: u16, probe: &ProbeState) -> Vec<Identity> {
+        let pos = unidentified(self.topology.deployment, number);
         let assigned = self.cluster_state.view();
-        let assigned = assigned
-            .assignments
-            .get(&(pos.pool, pos.set, pos.drive_index));
+        let assigned = assigned.assignments.get(&pos.number);
         let assigned = assigned.and_then(|assigned| DriveId::parse(&assigned.drive).ok());
         let known = assigned.map(|drive| Identity { drive, ..pos });
         known.into_iter().chain(probe.formatted.clone()).collect()
     }
 
-    /// Returns whether enough other drives of its rows count toward quorum for a rebuild. If not,
-    /// the missing drive may hold the only copy of some data, so its position stays reserved.
-    fn can_rebuild(&self, drive: &Identity) -> bool {
-        let pools = self.topology.pool_views(&self.cluster_state.view());
-        let pool = pools.iter().find(|pool| pool.number == drive.pool);
-        pool.is_some_and(|pool| pool.can_rebuild(pool.rows.number_of(drive.set, drive.drive_index)))
-    }
-
-    /// Whether some pool has a read quorum in every row, without which a restart could fail.
-    fn has_readable_pool(&self) -> bool {
-        let pools = self.topology.pool_views(&self.cluster_state.view());
-        pools.iter().any(PoolView::is_readable)
+    fn layout_view(&self) -> LayoutView {
+        self.topology
+            .layout_view(&self.cluster_state.view(), self.topology.parity)
     }
 
     async fn format(
         &self,
-        set: usize,
-        index: usize,
         handle: &DriveHandle,
         probe: &mut ProbeState,
     ) -> Result<Identity, String> {
         let drive = random().map_err(|error| error.to_string())?;
         let drive = DriveId::from_bytes(drive);
-        let share_file = self.topology.initial_share_file(set, index);
-        let set = self
-            .topology
-            .sets()
-            .get(set)
-            .ok_or("there is no such set")?;
-        let identity = identity_at(self.topology.deployment, set.id, index, drive);
+        let share_file = self.topology.initial_share_file(handle.number());
+        let identity = Identity {
+            drive,
+            ..unidentified(self.topology.deployment, handle.number())
+        };
         let path = handle.path().to_owned();
-        let geometry = set.classes.standard;
+        // The automatic plan widens a layout of width 1 before such a group receives data.
+        let is_widening = self
+            .topology
+            .drive_groups()
+            .iter()
+            .any(|group| group.awaits_plan && group.width > 1);
+        let standalone = self.cluster_state.view().layout.width == 1 && !is_widening;
         tracing::warn!(path = %path.display(), "formatting a replacement drive");
         probe.formatted = Some(identity.clone());
         let new_identity = identity.clone();
@@ -468,7 +438,7 @@ impl DriveMonitor {
             drive::format(
                 &path,
                 &new_identity,
-                geometry,
+                standalone,
                 &secret,
                 share_file.as_deref(),
             )
@@ -490,15 +460,15 @@ impl DriveMonitor {
         identity: Identity,
         acked: u64,
     ) -> Result<(), String> {
-        let (pool, number) = (identity.pool, self.topology.number_of(&identity));
+        let number = identity.number;
         let options = Options {
-            expected_position: acked.max(self.store.known_log_position(pool, number)),
+            expected_position: acked.max(self.store.known_log_position(number)),
             initial_state: RebuildState::Rebuilding,
             ..self.topology.options.clone()
         };
         let path = handle.path().to_owned();
         let opened = run_on_thread(move || open_drive(&path, &identity, &options)).await;
-        let mut pending = UnattachedDrive(Some(opened.ok_or("failed to open the drive")??));
+        let mut pending = UnattachedDrive(Some(opened.ok_or("failed to open the drive")??.into()));
         if let Some(drive) = &pending.0 {
             self.verify_and_admit(drive).await?;
         }
@@ -509,7 +479,7 @@ impl DriveMonitor {
         let id = drive.identity().drive;
         let role = drive.rebuild_state();
         handle.reattach(drive);
-        self.store.on_drive_reattached(pool, number);
+        self.store.on_drive_reattached(number);
         match role {
             RebuildState::InSync => {
                 tracing::warn!(path = %path.display(), drive = %id, "reattached drive");
@@ -527,7 +497,7 @@ impl DriveMonitor {
 
     /// Checks that a drive is writable, and admits it for a rebuild unless it already counts toward
     /// quorum.
-    async fn verify_and_admit(&self, drive: &LocalDrive) -> Result<(), String> {
+    async fn verify_and_admit(&self, drive: &Arc<LocalDrive>) -> Result<(), String> {
         let to_reason = |error: drive::Error| error.to_string();
         let identity = drive.identity();
         let entry = drive_entry(&identity);
@@ -549,13 +519,19 @@ impl DriveMonitor {
             .propose(Command::AdmitDrive { drive: entry })
             .await;
         // The admission cannot be stored without this very drive. Only startup can do both at once.
-        if admitted.is_err() && drives_needed(&self.topology) == 1 && self.has_readable_pool() {
+        if admitted.is_err()
+            && drives_needed(&self.topology) == 1
+            && self.layout_view().is_readable()
+        {
             degraded::restart(&self.control);
         }
         admitted.map_err(|error| error.to_string())?;
         let membership =
             propagate_admission(&self.topology, &self.cluster_state, &self.store, &identity).await;
-        let fenced = self.store.fence_admitted_drive(drive, membership).await;
+        let fenced = self
+            .store
+            .fence_admitted_drive(Arc::clone(drive) as _, membership)
+            .await;
         fenced.map_err(to_reason)
     }
 }

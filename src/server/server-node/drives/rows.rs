@@ -1,4 +1,4 @@
-//! Derives health, fault tolerance and capacity from the rows of a pool's layout. Performs no I/O.
+//! Derives health, fault tolerance and capacity from the rows of the layout. Performs no I/O.
 //!
 //! Slices of drive properties are indexed by drive number. A drive beyond their end is offline.
 
@@ -7,17 +7,16 @@ use std::collections::BTreeMap;
 use admin_types::info::Tolerance;
 use drive::Status;
 use layout::{Layout, PositionState, Row};
-use placement::PoolStrength;
+use placement::ConfiguredParity;
 use server_telemetry::health::SetHealth;
 use types::{Geometry, NodeId};
 
 #[cfg(test)]
 mod tests;
 
-/// The distinct rows of a layout.
+/// The distinct rows of a layout, including the previous ones during a change of width.
 #[derive(Clone)]
-pub struct PoolRows {
-    width: u16,
+pub struct LayoutRows {
     rows: Vec<DistinctRow>,
     drives: Vec<DriveUse>,
 }
@@ -27,8 +26,13 @@ pub struct PoolRows {
 pub(crate) struct DistinctRow {
     /// In order of drive number. `Switching` is recorded as `Serving`.
     positions: Vec<(u16, PositionState)>,
-    /// The set numbers in the names of the drives.
+    /// The set numbers by which MinIO's clients name the drives.
     pub(crate) sets: Vec<u16>,
+    /// The erasure code of the `STANDARD` class at this row's width.
+    pub(crate) geometry: Geometry,
+    /// Whether any of its slots may have keys.
+    has_keys: bool,
+    /// The number of its slots, or 0 for a previous row.
     slots: u64,
 }
 
@@ -37,7 +41,9 @@ struct DriveUse {
     node: u64,
     /// See [`Layout::domains`].
     domains: [u32; 3],
+    /// Its slots at the current width.
     slots: u64,
+    holds_data: bool,
     rebuilds_slots: bool,
     is_drained: bool,
 }
@@ -47,7 +53,7 @@ pub(crate) fn drives_to_read(geometry: Geometry) -> usize {
     geometry.read_quorum().max(geometry.data())
 }
 
-/// Returns how many intact drives any possible row has, if `missing` drives of its pool are not.
+/// Returns how many intact drives any possible row has, if `missing` drives of the layout are not.
 pub(crate) fn worst_case_intact(geometry: Geometry, missing: usize) -> usize {
     geometry.drives().saturating_sub(missing)
 }
@@ -103,13 +109,8 @@ impl DistinctRow {
     }
 
     /// Counts the drives by state. The result has no meaningful ID.
-    pub(crate) fn health(
-        &self,
-        geometry: Geometry,
-        statuses: &[Status],
-        is_local: impl Fn(u16) -> bool,
-    ) -> SetHealth {
-        let mut health = SetHealth::offline((0, 0), geometry);
+    pub(crate) fn health(&self, statuses: &[Status], is_local: impl Fn(u16) -> bool) -> SetHealth {
+        let mut health = SetHealth::offline(0, self.geometry);
         for (drive, status, is_rebuilding) in self.online(statuses) {
             let local = usize::from(is_local(drive));
             let add = |all: &mut usize, on_node: &mut usize| {
@@ -130,12 +131,8 @@ impl DistinctRow {
     }
 }
 
-impl PoolRows {
-    pub(crate) fn new(layout: &Layout) -> Self {
-        let mut distinct = BTreeMap::<_, u64>::new();
-        for row in &layout.rows {
-            *distinct.entry(sorted_positions(row)).or_default() += 1;
-        }
+impl LayoutRows {
+    pub(crate) fn new(layout: &Layout, parity: ConfiguredParity) -> Self {
         let entries = (0..).zip(&layout.drives).zip(layout.domains());
         let mut drives = Vec::from_iter(entries.map(|((drive, entry), domains)| DriveUse {
             node: entry.node,
@@ -144,27 +141,35 @@ impl PoolRows {
             ..DriveUse::default()
         }));
         let mut rows = Vec::new();
-        for (positions, slots) in distinct {
-            let mut sets = Vec::new();
-            for (drive, state) in &positions {
-                sets.push(layout.address_of(*drive).0);
-                if let Some(drive) = drives.get_mut(usize::from(*drive)) {
-                    drive.slots += slots;
-                    drive.rebuilds_slots |= *state == PositionState::Rebuilding;
-                }
+        for table in [layout].into_iter().chain(&layout.previous_layout()) {
+            let in_use = layout.slots_in(table.namespace);
+            let mut distinct = BTreeMap::<_, (u64, bool)>::new();
+            for (slot, row) in table.slots() {
+                let (slots, has_keys) = distinct.entry(sorted_positions(row)).or_default();
+                *slots += u64::from(table.namespace == layout.namespace);
+                *has_keys |= in_use.contains(slot);
             }
-            sets.dedup();
-            rows.push(DistinctRow {
-                positions,
-                sets,
-                slots,
-            });
+            for (positions, (slots, has_keys)) in distinct {
+                let mut sets = Vec::new();
+                for (drive, state) in &positions {
+                    sets.push(layout.address_of(*drive).0);
+                    if let Some(drive) = drives.get_mut(usize::from(*drive)) {
+                        drive.slots += slots;
+                        drive.holds_data = true;
+                        drive.rebuilds_slots |= *state == PositionState::Rebuilding;
+                    }
+                }
+                sets.dedup();
+                rows.push(DistinctRow {
+                    positions,
+                    sets,
+                    geometry: table.classes(parity).standard,
+                    has_keys,
+                    slots,
+                });
+            }
         }
-        Self {
-            width: layout.width.into(),
-            rows,
-            drives,
-        }
+        Self { rows, drives }
     }
 
     /// Returns the rows as they will be once all of their positions serve.
@@ -176,8 +181,17 @@ impl PoolRows {
         completed
     }
 
+    /// Returns the rows that may have keys.
     pub(crate) fn iter(&self) -> impl Iterator<Item = &DistinctRow> {
-        self.rows.iter()
+        self.rows.iter().filter(|row| row.has_keys)
+    }
+
+    /// Returns the lowest `STANDARD` parity of the rows that may have keys.
+    pub fn lowest_parity(&self) -> usize {
+        self.iter()
+            .map(|row| row.geometry.parity())
+            .min()
+            .unwrap_or(0)
     }
 
     fn drive(&self, drive: u16) -> DriveUse {
@@ -187,14 +201,9 @@ impl PoolRows {
             .unwrap_or_default()
     }
 
-    /// Returns the number of a drive, like [`Layout::number_of`].
-    pub fn number_of(&self, set: u16, index: u8) -> u16 {
-        set.saturating_mul(self.width).saturating_add(index.into())
-    }
-
     /// Returns whether a drive has a position in any row.
     pub fn holds_data(&self, drive: u16) -> bool {
-        self.drive(drive).slots > 0
+        self.drive(drive).holds_data
     }
 
     /// Returns whether a drive may be unplugged, like [`Layout::is_drained`].
@@ -207,20 +216,14 @@ impl PoolRows {
         let drives = self.drives.iter().zip(statuses);
         let healing = drives.filter(|(drive, status)| match status {
             Status::Offline(_) => false,
-            Status::Rebuilding => drive.slots > 0,
+            Status::Rebuilding => drive.holds_data,
             Status::Online | Status::ReadOnly | Status::Full => drive.rebuilds_slots,
         });
         healing.count()
     }
 
-    /// Returns the pool's entries of `HealthView::sets`, with the drives of `node` as local ones.
-    pub(crate) fn health(
-        &self,
-        pool: u16,
-        geometry: Geometry,
-        statuses: &[Status],
-        node: Option<NodeId>,
-    ) -> Vec<SetHealth> {
+    /// Returns the entries of `HealthView::sets`, with the drives of `node` as local ones.
+    pub(crate) fn health(&self, statuses: &[Status], node: Option<NodeId>) -> Vec<SetHealth> {
         let is_local = Vec::from_iter(
             self.drives
                 .iter()
@@ -229,8 +232,8 @@ impl PoolRows {
         let is_local = |drive| matches!(is_local.get(usize::from(drive)), Some(true));
         // Even 1,024 distinct rows have few distinct counts. Each has the sets in which it occurs.
         let mut distinct: Vec<(SetHealth, Vec<u16>)> = Vec::new();
-        for row in &self.rows {
-            let health = row.health(geometry, statuses, is_local);
+        for row in self.iter() {
+            let health = row.health(statuses, is_local);
             match distinct.iter_mut().find(|(known, _)| *known == health) {
                 Some((_, sets)) => sets.extend_from_slice(&row.sets),
                 None => distinct.push((health, row.sets.clone())),
@@ -242,10 +245,7 @@ impl PoolRows {
             for set in sets {
                 if let Some(is_listed @ false) = is_listed.get_mut(usize::from(set)) {
                     *is_listed = true;
-                    entries.push(SetHealth {
-                        id: (pool, set),
-                        ..health
-                    });
+                    entries.push(SetHealth { id: set, ..health });
                 }
             }
         }
@@ -278,30 +278,25 @@ impl PoolRows {
         }
     }
 
-    /// Returns the failures that all rows tolerate when they are complete.
-    pub(crate) fn strength(&self, geometry: Geometry) -> Option<PoolStrength> {
-        let node = |drive| NodeId::new(self.drive(drive).node);
-        let rows = self
-            .iter()
-            .map(|row| PoolStrength::of_set(geometry, row.drives().map(node)));
-        rows.reduce(PoolStrength::intersect)
-    }
-
     /// Returns for each row the bytes that fit into one position, and the number of its drives whose
     /// `space` is known. A drive's space is divided equally among its slots, and the smallest part
-    /// limits the row.
+    /// limits the row. Omits the previous rows.
     pub fn space_by_row(
         &self,
         space: impl Fn(u16) -> Option<u64>,
     ) -> impl Iterator<Item = (u64, usize)> {
         let space = Vec::from_iter((0..).take(self.drives.len()).map(space));
-        self.iter().map(move |row| {
-            let parts = Vec::from_iter(row.drives().filter_map(|drive| {
-                let bytes = u128::from((*space.get(usize::from(drive))?)?) * u128::from(row.slots);
-                u64::try_from(bytes.checked_div(self.drive(drive).slots.into())?).ok()
-            }));
-            (parts.iter().copied().min().unwrap_or(0), parts.len())
-        })
+        self.rows
+            .iter()
+            .filter(|row| row.slots > 0)
+            .map(move |row| {
+                let parts = Vec::from_iter(row.drives().filter_map(|drive| {
+                    let bytes =
+                        u128::from((*space.get(usize::from(drive))?)?) * u128::from(row.slots);
+                    u64::try_from(bytes.checked_div(self.drive(drive).slots.into())?).ok()
+                }));
+                (parts.iter().copied().min().unwrap_or(0), parts.len())
+            })
     }
 
     /// Returns the most positions that the sorted `drives` have in one row.

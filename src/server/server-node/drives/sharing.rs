@@ -7,13 +7,10 @@ use membership::{DriveBacking, NodeDriveStatus};
 use server_host::disks::{boot_id, disk_names};
 use types::NodeId;
 
-use crate::drives::pool_view::PoolView;
+use crate::drives::rows::LayoutRows;
 
 /// The most disks that are reported for one drive, to keep gossip messages small.
 const DISKS_MAX: usize = 16;
-
-/// A drive's pool, erasure set and index.
-pub type Position = (u16, u16, u8);
 
 /// A drive's equal part of its file system.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -31,10 +28,10 @@ pub struct SpaceShare {
 pub struct SharedDisk {
     /// The kernel's name for it.
     pub name: String,
-    /// The drives, in order.
-    pub drives: Vec<Position>,
-    /// For each of their pools, the most shards that one object has on the disk.
-    pub shards: BTreeMap<u16, usize>,
+    /// The drive numbers, in order.
+    pub drives: Vec<u16>,
+    /// The most shards that one object has on the disk.
+    pub shards: usize,
 }
 
 pub(super) fn find_backing(drive: &LocalDrive, node: NodeId) -> DriveBacking {
@@ -49,7 +46,7 @@ pub(super) fn find_backing(drive: &LocalDrive, node: NodeId) -> DriveBacking {
 
 /// Divides the space of each file system among its drives, so that sums count it once. Omits drives
 /// of unknown size.
-pub fn space_shares(drives: &[NodeDriveStatus]) -> BTreeMap<Position, SpaceShare> {
+pub fn space_shares(drives: &[NodeDriveStatus]) -> BTreeMap<u16, SpaceShare> {
     let measured = || drives.iter().filter(|drive| drive.total > 0);
     let mut counts: BTreeMap<_, u64> = BTreeMap::new();
     for backing in measured().flat_map(|drive| &drive.backing) {
@@ -64,39 +61,38 @@ pub fn space_shares(drives: &[NodeDriveStatus]) -> BTreeMap<Position, SpaceShare
             free: drive.free / count,
             drives: count,
         };
-        ((drive.pool, drive.set, drive.index), share)
+        (drive.number, share)
     });
     shares.collect()
 }
 
 /// Returns the disks that hold more than one drive.
-pub fn shared_disks(pools: &[PoolView], drives: &[NodeDriveStatus]) -> Vec<SharedDisk> {
-    group_by_disk(pools, drives, |backing| backing.disks.iter().collect())
+pub fn shared_disks(rows: &LayoutRows, drives: &[NodeDriveStatus]) -> Vec<SharedDisk> {
+    group_by_disk(rows, drives, |backing| backing.disks.iter().collect())
 }
 
 /// Returns the disks that hold the metadata of more than one drive.
-pub fn shared_metadata_disks(pools: &[PoolView], drives: &[NodeDriveStatus]) -> Vec<SharedDisk> {
-    group_by_disk(pools, drives, |backing| {
+pub fn shared_metadata_disks(rows: &LayoutRows, drives: &[NodeDriveStatus]) -> Vec<SharedDisk> {
+    group_by_disk(rows, drives, |backing| {
         backing.metadata_disks.iter().collect()
     })
 }
 
 fn group_by_disk(
-    pools: &[PoolView],
+    rows: &LayoutRows,
     drives: &[NodeDriveStatus],
     disks_of: fn(&DriveBacking) -> BTreeSet<&String>,
 ) -> Vec<SharedDisk> {
-    let mut disks: BTreeMap<_, Vec<Position>> = BTreeMap::new();
+    let mut disks: BTreeMap<_, Vec<u16>> = BTreeMap::new();
     for drive in drives {
         let Some(backing) = &drive.backing else {
             continue;
         };
         for name in disks_of(backing) {
-            let position = (drive.pool, drive.set, drive.index);
             disks
                 .entry((&backing.host, name))
                 .or_default()
-                .push(position);
+                .push(drive.number);
         }
     }
     disks
@@ -104,15 +100,8 @@ fn group_by_disk(
         .filter(|(_, drives)| drives.len() > 1)
         .map(|((_, name), mut drives)| {
             drives.sort_unstable();
-            let shards = pools.iter().filter_map(|pool| {
-                let members = drives.iter().filter(|drive| drive.0 == pool.number);
-                let members = Vec::from_iter(
-                    members.map(|(_, set, index)| pool.rows.number_of(*set, *index)),
-                );
-                (!members.is_empty()).then(|| (pool.number, pool.rows.most_in_one_row(&members)))
-            });
             SharedDisk {
-                shards: shards.collect(),
+                shards: rows.most_in_one_row(&drives),
                 name: name.clone(),
                 drives,
             }
@@ -122,15 +111,15 @@ fn group_by_disk(
 
 /// Returns the most drives that one erasure set loses when a disk fails, including the disk of a
 /// metadata directory.
-pub fn drives_per_disk(pools: &[PoolView], drives: &[NodeDriveStatus]) -> usize {
-    let disks = group_by_disk(pools, drives, |backing| {
+pub fn drives_per_disk(rows: &LayoutRows, drives: &[NodeDriveStatus]) -> usize {
+    let disks = group_by_disk(rows, drives, |backing| {
         backing
             .disks
             .iter()
             .chain(&backing.metadata_disks)
             .collect()
     });
-    let shards = disks.into_iter().flat_map(|disk| disk.shards.into_values());
+    let shards = disks.into_iter().map(|disk| disk.shards);
     shards.fold(1, usize::max)
 }
 
@@ -138,15 +127,17 @@ pub fn drives_per_disk(pools: &[PoolView], drives: &[NodeDriveStatus]) -> usize 
 mod tests {
     use super::*;
 
-    fn pools() -> [PoolView; 1] {
-        [PoolView::of_layout(0, &layout::Layout::new(4, 0..8))]
+    fn rows() -> LayoutRows {
+        LayoutRows::new(
+            &layout::Layout::new(4, 2, 0..8),
+            placement::ConfiguredParity::default(),
+        )
     }
 
     #[test]
     fn partitions_share_a_disk_but_no_space_and_hosts_share_neither() {
-        let drive = |set, index, host: &str, device| NodeDriveStatus {
-            set,
-            index,
+        let drive = |number, host: &str, device| NodeDriveStatus {
+            number,
             total: 100,
             backing: Some(DriveBacking {
                 host: host.to_owned(),
@@ -157,34 +148,34 @@ mod tests {
             ..NodeDriveStatus::default()
         };
         let drives = [
-            drive(0, 0, "a", 1),
-            drive(1, 0, "a", 1),
-            drive(0, 1, "a", 2),
-            drive(0, 2, "b", 1),
+            drive(0, "a", 1),
+            drive(4, "a", 1),
+            drive(1, "a", 2),
+            drive(2, "b", 1),
         ];
         let totals = space_shares(&drives).into_values().map(|share| share.total);
         assert_eq!(Vec::from_iter(totals), [50, 100, 100, 50]);
-        let disks = shared_disks(&pools(), &drives)
+        let disks = shared_disks(&rows(), &drives)
             .into_iter()
             .map(|disk| disk.drives);
-        assert_eq!(Vec::from_iter(disks), [[(0, 0, 0), (0, 0, 1), (0, 1, 0)]]);
-        assert_eq!(drives_per_disk(&pools(), &drives), 2);
-        assert_eq!(drives_per_disk(&pools(), &drives[2..]), 1);
+        assert_eq!(Vec::from_iter(disks), [[0, 1, 4]]);
+        assert_eq!(drives_per_disk(&rows(), &drives), 2);
+        assert_eq!(drives_per_disk(&rows(), &drives[2..]), 1);
     }
 
     #[test]
     fn drives_on_separate_disks_share_the_disk_of_their_metadata() {
-        let drives = [0, 1, 2].map(|index| NodeDriveStatus {
-            index,
+        let drives = [0, 1, 2].map(|number| NodeDriveStatus {
+            number,
             backing: Some(DriveBacking {
-                disks: vec![format!("hdd{index}")],
+                disks: vec![format!("hdd{number}")],
                 metadata_disks: vec!["ssd".to_owned()],
                 ..DriveBacking::default()
             }),
             ..NodeDriveStatus::default()
         });
-        assert_eq!(shared_disks(&pools(), &drives), []);
-        assert_eq!(shared_metadata_disks(&pools(), &drives)[0].drives.len(), 3);
-        assert_eq!(drives_per_disk(&pools(), &drives), 3);
+        assert_eq!(shared_disks(&rows(), &drives), []);
+        assert_eq!(shared_metadata_disks(&rows(), &drives)[0].drives.len(), 3);
+        assert_eq!(drives_per_disk(&rows(), &drives), 3);
     }
 }

@@ -1,32 +1,26 @@
 //! Prepares the cluster state at startup: drive assignments, the root credential and leases.
 
-use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_state::{
-    ClusterState, ClusterStateConfig, Command, CommandError, Credential, PoolChange,
-    PositionedDrive, ProposeError, State,
+    ClusterState, ClusterStateConfig, Command, CommandError, Credential, PositionedDrive,
+    ProposeError, State,
 };
 use drive::{Drive, Identity, LocalDrive, RebuildState, Status};
 use futures_util::future::BoxFuture;
+use layout::Layout;
 use server_config::Config;
 use types::StartId;
 
-use crate::cluster::registry::Registry;
 use crate::drives::degraded::{drives_needed, open_cluster_state, prepare_read_only};
-use crate::drives::discovery::{
-    DiscoveryError, SetLayout, Topology, accept_stale_drive, has_fewer_pools, persist_pools, random,
-};
+use crate::drives::discovery::{DiscoveryError, Topology, accept_stale_drive, random};
 use crate::drives::drive_handle::DriveHandle;
-use crate::drives::initial_layout::initial_layouts;
-use crate::drives::pool_capacity::initial_slot_owners;
+use crate::drives::initial_layout::initial_layout;
 use crate::drives::status::drive_report;
 
 /// The node ID in a single-node deployment.
 pub const SINGLE_NODE_ID: u64 = 1;
-/// Why a drive of an abandoned pool stays offline.
-pub(crate) const ABANDONED_POOL_REASON: &str = "its pool was abandoned";
 /// Time limit for Raft to start accepting proposals.
 const RAFT_READY_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -39,35 +33,14 @@ pub enum StateInitError {
     /// A proposal that startup requires failed.
     #[error("failed to update the cluster state during startup: {0}")]
     Propose(#[from] ProposeError),
-    /// The arguments name more or fewer drives than a pool has.
+    /// No copy of the registry was found, and the arguments list other drives than the layout.
     #[error(
-        "the pool has {known} drives, but {configured} are configured; list all original drives, and add new drives with `sarsen admin layout add`"
+        "this node has no intact sarsen.registry, and its arguments differ from those that created the deployment; start it with the original arguments"
     )]
-    DriveCountMismatch {
-        /// Drives of the pool.
-        known: usize,
-        /// Drives in the arguments.
-        configured: usize,
-    },
-    /// A pool that may hold data is missing from the drive arguments.
-    #[error(
-        "pool {0} is in use, but none of its drives are in the configured directories: list it \
-         again, then decommission it or, if it is lost, run `sarsen admin decommission abandon`"
-    )]
-    PoolNotConfigured(u16),
-    /// A cluster node has no drive outside abandoned pools.
-    #[error(
-        "this node's pool was abandoned: remove it from the drive list of all nodes, and erase its drives before you add them again"
-    )]
-    Abandoned,
+    RegistryLost,
     /// No original drive of a row remains. Starting would make its objects silently disappear.
-    #[error("pool {pool}, set {set}: none of the set's original drives is present")]
-    SetLost {
-        /// The pool, from 0.
-        pool: u16,
-        /// The set of its first drive, from 0.
-        set: u16,
-    },
+    #[error("{0}: none of the original drives of its erasure set is present")]
+    RowLost(String),
     /// The cluster secret does not decrypt the cluster state.
     #[error(
         "the cluster secret in {0} does not decrypt the cluster state: it belongs to another \
@@ -89,7 +62,7 @@ pub enum StateInitError {
     /// A write that startup requires failed.
     #[error("a drive failed during startup: {0}")]
     Drive(#[from] drive::Error),
-    /// A new pool was rejected, or the random number generator failed.
+    /// The random number generator failed.
     #[error(transparent)]
     Discovery(#[from] DiscoveryError),
 }
@@ -124,9 +97,7 @@ pub(crate) fn init_single_node<'a>(
             return Err(StateInitError::StateDamaged);
         }
         let settings = ClusterStateConfig {
-            added_drives: topology.added.clone(),
             position_store: topology.position_store(),
-            has_removed_drives: has_fewer_pools(topology).await,
             ..ClusterStateConfig::single_node(
                 topology.drives(),
                 topology.secret.clone(),
@@ -169,7 +140,6 @@ async fn prepare(
         prepare_read_only(&cluster_state, topology)?;
     } else {
         register_drives(&cluster_state, topology).await?;
-        persist_pools(topology).await?;
         generated_root = establish_root(config, &cluster_state).await?;
         let grant = Command::GrantAllSlots {
             node: SINGLE_NODE_ID,
@@ -211,13 +181,17 @@ pub(crate) fn most_drives_rebuilding(topology: &Topology) -> bool {
         > drives.len()
 }
 
-/// Initializes a new deployment, or activates new pools and admits drives that need a rebuild.
+/// Initializes a new deployment, or admits drives that need a rebuild.
 pub(crate) async fn register_drives(
     cluster_state: &ClusterState,
     topology: &Topology,
 ) -> Result<(), StateInitError> {
     let state = cluster_state.view();
     if state.deployment.is_empty() {
+        // Only a running deployment revises its registry. These drives are spares, without its state.
+        if topology.registry().revision > 0 {
+            return Err(cluster_state::Error::TooFewDrives.into());
+        }
         let drives = topology.open_drives();
         let reports: Vec<_> = topology
             .local_handles()
@@ -233,8 +207,7 @@ pub(crate) async fn register_drives(
                     .iter()
                     .map(|drive| drive_entry(&drive.identity()))
                     .collect(),
-                slot_owners: initial_slot_owners(topology, &reports),
-                layouts: initial_layouts(topology, &topology.pools(), &reports),
+                layout: Box::new(initial_layout(topology, &reports)),
             })
             .await?;
         // These remain from an interrupted first start. No data exists, so they need no rebuild.
@@ -243,114 +216,46 @@ pub(crate) async fn register_drives(
         }
         return Ok(());
     }
-    let added = check_pools(&state, topology)?;
-    if !added.is_empty() {
-        activate_pools(cluster_state, topology, &added).await?;
-    }
+    check_rows(&state, topology)?;
     admit(cluster_state, topology).await?;
     Ok(())
 }
 
-/// Checks the configured pools against the cluster state, and returns the new ones.
-///
-/// Only decommissioned pools may be omitted. A pool is new if it is unknown, or if it has the
-/// number of a decommissioned pool but none of its drives.
+/// Checks the drives against the layout.
 ///
 /// # Errors
 ///
-/// Fails if a pool in use is missing or does not match its configuration.
-pub(crate) fn check_pools(
-    state: &State,
-    topology: &Topology,
-) -> Result<BTreeSet<u16>, StateInitError> {
-    let known = state.assignments.keys().map(|(pool, set, _)| (*pool, *set));
-    let known: BTreeSet<(u16, u16)> = known.collect();
-    let configured: BTreeSet<(u16, u16)> = topology.sets().iter().map(|set| set.id).collect();
-    let is_known =
-        |handle: &Arc<DriveHandle>| matching_assignment(state, &handle.identity()).is_some();
-    let is_replaced = |set: &&SetLayout<Arc<DriveHandle>>| {
-        set.drives.iter().any(|handle| handle.local().is_some()) && !set.drives.iter().any(is_known)
+/// Fails if they were numbered without a registry and differently, or if a single node has only
+/// replacements for the drives of a row.
+pub(crate) fn check_rows(state: &State, topology: &Topology) -> Result<(), StateInitError> {
+    let layout: &Layout = &state.layout;
+    let is_misnumbered = |handle: &Arc<DriveHandle>| {
+        layout
+            .drive(handle.number())
+            .is_none_or(|entry| entry.node != handle.node().as_u64())
     };
-    let mut added = BTreeSet::new();
-    for pool in configured.iter().map(|(pool, _)| *pool) {
-        let sets = || topology.sets().iter().filter(|set| set.id.0 == pool);
-        let exists = known.iter().any(|(known, _)| *known == pool);
-        // Only a single node can decide this, because remote drives are not identified yet.
-        let is_new = || state.pools.is_decommissioned(pool) && sets().all(|set| is_replaced(&set));
-        if !exists || topology.is_single_node() && is_new() {
-            added.insert(pool);
-        } else if topology.is_single_node()
-            && let Some(set) = find_lost_row(state, topology, pool)
+    if topology.registry().revision == 0
+        && !layout.drives.is_empty()
+        && topology.handles().any(is_misnumbered)
+    {
+        return Err(StateInitError::RegistryLost);
+    }
+    if !topology.is_single_node() {
+        return Ok(());
+    }
+    let previous = layout.previous_layout();
+    for row in [layout]
+        .into_iter()
+        .chain(&previous)
+        .flat_map(|layout| &layout.rows)
+    {
+        let handles = || row.drives.iter().filter_map(|drive| topology.drive(*drive));
+        if handles().all(|handle| matching_assignment(state, &handle.identity()).is_none())
+            && let Some(replacement) = handles().find(|handle| handle.local().is_some())
         {
-            return Err(StateInitError::SetLost { pool, set });
+            return Err(StateInitError::RowLost(replacement.endpoint()));
         }
     }
-    let is_configured = |pool: u16| configured.iter().any(|(configured, _)| *configured == pool);
-    let mut pools = known.iter().map(|(pool, _)| *pool);
-    if let Some(pool) =
-        pools.find(|pool| !is_configured(*pool) && !state.pools.is_decommissioned(*pool))
-    {
-        return Err(StateInitError::PoolNotConfigured(pool));
-    }
-    let registry = Registry::parse(&state.registry).unwrap_or_default();
-    for (pool, layout) in &state.layouts {
-        // The drives of an edited pool come from the registry, which may lag or lead the layout.
-        let is_edited = registry.is_edited(*pool) || topology.registry().is_edited(*pool);
-        let (known, configured) = (layout.drives.len(), topology.pool_drives(*pool).count());
-        if known != configured
-            && !is_edited
-            && !added.contains(pool)
-            && !state.pools.is_decommissioned(*pool)
-        {
-            return Err(StateInitError::DriveCountMismatch { known, configured });
-        }
-    }
-    Ok(added)
-}
-
-/// Returns the first set of a row that has replacement drives, and none of its original ones.
-fn find_lost_row(state: &State, topology: &Topology, pool: u16) -> Option<u16> {
-    let pools = topology.pool_views(state);
-    let pool = pools.iter().find(|view| view.number == pool)?;
-    let lost = pool.rows.iter().find(|row| {
-        let handles = || {
-            row.drives()
-                .filter_map(|drive| topology.drive(pool.number, drive))
-        };
-        handles().any(|handle| handle.local().is_some())
-            && handles().all(|handle| matching_assignment(state, &handle.identity()).is_none())
-    });
-    lost?.sets.first().copied()
-}
-
-/// Activates new pools. Safe to repeat after an interrupted start, as they store nothing until
-/// then.
-async fn activate_pools(
-    cluster_state: &ClusterState,
-    topology: &Topology,
-    added: &BTreeSet<u16>,
-) -> Result<(), StateInitError> {
-    let mut drives = topology.open_drives();
-    drives.retain(|drive| added.contains(&drive.identity().pool));
-    for drive in drives
-        .iter()
-        .filter(|drive| drive.status() == Status::Rebuilding)
-    {
-        drive.set_rebuild_state(RebuildState::InSync).await?;
-    }
-    let is_used = |drive: &Arc<LocalDrive>| !topology.added.contains(&drive.identity().drive);
-    let used = drives.iter().any(is_used);
-    let drives = drives.iter().map(|drive| drive_entry(&drive.identity()));
-    let drives: Vec<PositionedDrive> = drives.collect();
-    tracing::warn!(drives = drives.len(), may_hold_data = used, "adding pool");
-    let reports = Vec::from_iter(topology.local_handles().map(|handle| drive_report(handle)));
-    let layouts = initial_layouts(topology, added, &reports);
-    let change = PoolChange::Expand {
-        drives,
-        used,
-        layouts,
-    };
-    cluster_state.propose(Command::Pools(change)).await?;
     Ok(())
 }
 
@@ -363,10 +268,8 @@ async fn claim_positions(
     for drive in topology.open_drives() {
         let entry = drive_entry(&drive.identity());
         let view = cluster_state.view();
-        let assigned = view.assignments.get(&(entry.pool, entry.set, entry.index));
-        let unknown = assigned.map_or(view.may_lack_drives(entry.pool), |assigned| {
-            assigned.drive.is_empty()
-        });
+        let assigned = view.assignments.get(&entry.number);
+        let unknown = assigned.map_or(view.may_lack_drives(), |assigned| assigned.drive.is_empty());
         if unknown && drive.rebuild_state() == RebuildState::InSync {
             match cluster_state
                 .propose(Command::ActivateDrive { drive: entry })
@@ -387,9 +290,7 @@ fn matching_assignment<'s>(
     state: &'s State,
     identity: &Identity,
 ) -> Option<&'s cluster_state::DriveAssignment> {
-    let assigned = state
-        .assignments
-        .get(&(identity.pool, identity.set, identity.drive_index));
+    let assigned = state.assignments.get(&identity.number);
     assigned.filter(|assigned| {
         assigned.drive.is_empty() || assigned.drive == identity.drive.to_string()
     })
@@ -409,9 +310,7 @@ async fn activate_accepted_drives(
     for handle in topology.local_handles() {
         let identity = handle.identity();
         let view = cluster_state.view();
-        let assigned = view
-            .assignments
-            .get(&(identity.pool, identity.set, identity.drive_index));
+        let assigned = view.assignments.get(&identity.number);
         let Some(assigned) = assigned.filter(|assigned| assigned.accept_stale) else {
             continue;
         };
@@ -434,10 +333,10 @@ async fn activate_accepted_drives(
     Ok(())
 }
 
-/// Admits the local drives that need a rebuild, and returns them. Skips pending pools.
+/// Admits the local drives that need a rebuild, and returns them.
 ///
 /// A drive that was already rebuilding is admitted again, because it may have lost fences. Each
-/// admission starts a new membership epoch for its set.
+/// admission starts a new membership epoch for its rows.
 ///
 /// # Errors
 ///
@@ -456,12 +355,7 @@ pub(crate) fn admit<'a>(
             };
             let entry = drive_entry(&drive.identity());
             let view = cluster_state.view();
-            if view.is_abandoned(entry.pool) || view.pools.abandoned_drives.contains(&entry.drive) {
-                drop(drive);
-                handle.mark_offline(ABANDONED_POOL_REASON);
-                continue;
-            }
-            if is_quorum_member(&view, &drive) || !view.has_pool(entry.pool) {
+            if is_quorum_member(&view, &drive) {
                 continue;
             }
             if let Err(error) = drive.set_rebuild_state(RebuildState::Rebuilding).await {
@@ -485,7 +379,7 @@ pub(crate) fn admit<'a>(
 /// Returns whether both the drive and the cluster state record that it counts toward quorum.
 pub(crate) fn is_quorum_member(state: &State, drive: &LocalDrive) -> bool {
     let entry = drive_entry(&drive.identity());
-    let assigned = state.assignments.get(&(entry.pool, entry.set, entry.index));
+    let assigned = state.assignments.get(&entry.number);
     drive.rebuild_state() == RebuildState::InSync
         && assigned.is_some_and(|assigned| assigned.in_quorum && assigned.drive == entry.drive)
 }
@@ -500,9 +394,7 @@ pub(crate) fn rebuilding_drives(topology: &Topology) -> Vec<Arc<LocalDrive>> {
 /// Converts a drive's identity to the form used in cluster state commands.
 pub(crate) fn drive_entry(identity: &Identity) -> PositionedDrive {
     PositionedDrive {
-        pool: identity.pool,
-        set: identity.set,
-        index: identity.drive_index,
+        number: identity.number,
         drive: identity.drive.to_string(),
     }
 }

@@ -15,16 +15,6 @@ pub(crate) fn counts_toward_quorum(drive: &NodeDriveStatus) -> bool {
     QUORUM_STATES.contains(&drive.state.as_str())
 }
 
-/// Returns the status of a drive according to its node, ignoring free space.
-pub(crate) fn reported_status(drive: &NodeDriveStatus) -> Status {
-    match drive.state.as_str() {
-        "online" | "full" => Status::Online,
-        "joining" => Status::Rebuilding,
-        "read-only" => Status::ReadOnly,
-        _ => Status::Offline(drive.offline_reason.as_str().into()),
-    }
-}
-
 /// Returns the status of a local drive for gossip.
 pub fn drive_report(handle: &DriveHandle) -> NodeDriveStatus {
     let identity = handle.identity();
@@ -43,9 +33,7 @@ pub fn drive_report(handle: &DriveHandle) -> NodeDriveStatus {
     let stats = handle.local().filter(|_| is_online(handle));
     let stats = stats.map_or_else(Stats::default, |drive| drive.stats());
     NodeDriveStatus {
-        pool: identity.pool,
-        set: identity.set,
-        index: identity.drive_index,
+        number: identity.number,
         drive: identity.drive.to_string(),
         state: state.to_owned(),
         offline_reason: reason,
@@ -54,36 +42,5 @@ pub fn drive_report(handle: &DriveHandle) -> NodeDriveStatus {
         used: stats.entries > 0,
         entries: stats.entries,
         backing: handle.backing().filter(|_| is_online(handle)),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::drives::pool_view::PoolView;
-
-    #[test]
-    fn reported_drive_states_decide_read_and_write_quorum() {
-        let quorums = |pool: u16, states: &[&str]| {
-            let drive = |(index, state): (u8, &&str)| NodeDriveStatus {
-                index,
-                state: (*state).to_owned(),
-                ..NodeDriveStatus::default()
-            };
-            let drives: Vec<NodeDriveStatus> = (0..).zip(states).map(drive).collect();
-            let pool = PoolView::of_layout(pool, &layout::Layout::new(4, 0..4));
-            let set = pool.reported_health(&drives)[0];
-            (set.is_readable(), set.is_writable())
-        };
-        assert_eq!(quorums(0, &["online", "full", "joining"]), (true, true));
-        assert_eq!(
-            quorums(0, &["online", "online", "read-only"]),
-            (true, false)
-        );
-        assert_eq!(
-            quorums(0, &["online", "joining", "offline"]),
-            (false, false)
-        );
-        assert_eq!(quorums(1, &["online"; 4]), (false, false));
     }
 }

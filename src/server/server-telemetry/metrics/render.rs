@@ -128,13 +128,13 @@ fn node_activity(page: &mut Page, metrics: &Metrics, snapshot: &MetricsSnapshot)
 
 fn node_settings(page: &mut Page, snapshot: &MetricsSnapshot) {
     let (standard, reduced) = snapshot.parity;
-    let help = "Parity of the STANDARD storage class in the first pool.";
+    let help = "Parity of the STANDARD storage class.";
     page.gauge(
         "minio_node_storage_class_standard_parity",
         help,
         standard as u64,
     );
-    let help = "Parity of the REDUCED_REDUNDANCY storage class in the first pool.";
+    let help = "Parity of the REDUCED_REDUNDANCY storage class.";
     page.gauge("minio_node_storage_class_rrs_parity", help, reduced as u64);
     let help = "How long this node may have been missing changes to users and policies.";
     let staleness_ms = snapshot.staleness_secs.saturating_mul(1000);
@@ -665,8 +665,8 @@ const DRIVE_FAMILIES: [DriveFamily; 18] = [
 fn drives(page: &mut Page, snapshot: &MetricsSnapshot) {
     let is_v3 = page.is_v3();
     let drive_sample = |drive: &DriveSnapshot, api: Option<&str>, value| {
-        let (pool, set, index) = drive.position;
-        let position = [pool, set, index.into()].map(|number| number.to_string());
+        let (set, index) = drive.position;
+        let position = [0, set, index.into()].map(|number| number.to_string());
         let mut labels = vec![("drive", drive.path.as_str())];
         labels.extend(api.map(|api| ("api", api)));
         if is_v3 {
@@ -710,15 +710,25 @@ fn drives(page: &mut Page, snapshot: &MetricsSnapshot) {
 fn cluster_state_metrics(page: &mut Page, snapshot: &MetricsSnapshot) {
     let name = "minio_cluster_bucket_total";
     page.gauge(name, "Buckets.", snapshot.buckets as u64);
-    let name = "sarsen_slots_moving";
-    let help = "Slots, out of 1024, that are relocating to another pool.";
-    page.gauge(name, help, snapshot.slots_moving as u64);
-    let help = "Pools in use that have an erasure set without read quorum.";
-    let unavailable = snapshot.health.unavailable_pools().len() as u64;
-    page.gauge("sarsen_pools_unavailable", help, unavailable);
-    let help = "Keys that this node has moved to another pool.";
-    page.counter("sarsen_keys_moved_total", help, snapshot.keys_moved);
     let layout = snapshot.layout;
+    let help = "Drives that store each object.";
+    page.gauge("sarsen_layout_width", help, u64::from(layout.width));
+    let help = "The width that objects are leaving, or 0 unless the width is changing.";
+    page.gauge(
+        "sarsen_layout_previous_width",
+        help,
+        u64::from(layout.previous_width),
+    );
+    let help = "Slots, out of 1024, that may still have keys at the previous width.";
+    page.gauge("sarsen_slots_moving", help, layout.pending_slots);
+    let help = "Object bytes that all nodes have rewritten in the running change of width.";
+    page.gauge(
+        "sarsen_layout_rewritten_bytes",
+        help,
+        layout.rewritten_bytes,
+    );
+    let help = "Keys that this node has rewritten at another width.";
+    page.counter("sarsen_keys_moved_total", help, layout.moved_keys);
     let help = "Positions of slots that have yet to move to another drive.";
     page.gauge("sarsen_layout_pending_moves", help, layout.pending_moves);
     let help = "Drives that were given up while offline, and have not been removed.";
@@ -803,15 +813,14 @@ fn erasure_sets(page: &mut Page, sets: &[SetHealth]) {
         let name = format!("minio_cluster_health_erasure_set_{suffix}");
         let is_higher_worse = matches!(suffix, "healing_drives" | "write_quorum");
         let samples = sets.chunk_by(|a, b| a.id == b.id).filter_map(|rows| {
-            let (pool, set) = rows.first()?.id;
+            let set = rows.first()?.id.to_string();
             let values = rows.iter().map(value);
             let worst = if is_higher_worse {
                 values.max()
             } else {
                 values.min()
             };
-            let (pool, set) = (pool.to_string(), set.to_string());
-            Some(sample(&[("pool", &pool), ("set", &set)], worst? as f64))
+            Some(sample(&[("pool", "0"), ("set", &set)], worst? as f64))
         });
         page.family(&name, GAUGE, help, samples);
     }

@@ -8,9 +8,19 @@ use crate::delivery::OutboxStats;
 use crate::health::HealthView;
 use crate::metrics::{EventSnapshot, PeerSnapshot, StateUsage, Usage, v3};
 
-/// The moves between drives, summed over the pools in use.
+/// The width of the layout, and the progress of changes to it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct LayoutSnapshot {
+    /// The number of drives that store each object.
+    pub width: u8,
+    /// The width that objects are leaving, or 0.
+    pub previous_width: u8,
+    /// The slots that may still have keys at that width.
+    pub pending_slots: u64,
+    /// The object bytes that all nodes have rewritten in the running change of width.
+    pub rewritten_bytes: u64,
+    /// The keys that this node has rewritten at another width.
+    pub moved_keys: u64,
     /// The positions that have yet to move.
     pub pending_moves: u64,
     /// The drives that were given up while offline, and have not been removed.
@@ -70,7 +80,7 @@ pub struct MetricsSnapshot {
     pub nodes: (usize, usize),
     /// The connections to other nodes. `None` in a single-node deployment.
     pub peers: Option<PeerSnapshot>,
-    /// The parity of the `STANDARD` and `REDUCED_REDUNDANCY` classes in the first pool.
+    /// The parity of the `STANDARD` and `REDUCED_REDUNDANCY` classes.
     pub parity: (usize, usize),
     /// The request statistics of the key sources.
     pub keys: kms::KeySourceHealth,
@@ -82,17 +92,13 @@ pub struct MetricsSnapshot {
     pub usage: Option<Usage>,
     /// Bytes of the upload pool that are in use, and its size.
     pub upload_memory: (u64, u64),
-    /// How many keys this node has moved to another pool.
-    pub keys_moved: u64,
     /// How many deletions and retention changes this node has rejected because of object lock.
     pub lock_denials: u64,
     /// How many deletions and retention changes have bypassed GOVERNANCE retention on this node.
     pub governance_bypasses: u64,
     /// The maximum retention and the public access block.
     pub guardrails: iam::Guardrails,
-    /// Number of slots that are relocating between pools or waiting to.
-    pub slots_moving: usize,
-    /// The moves between the drives of each pool.
+    /// The layout and its changes.
     pub layout: LayoutSnapshot,
     /// Whether this node is the Raft leader.
     pub is_leader: bool,
@@ -147,8 +153,8 @@ pub struct MetricsSnapshot {
 pub struct DriveSnapshot {
     /// Its directory.
     pub path: String,
-    /// Its pool, its erasure set, and its index in the set.
-    pub position: (u16, u16, u8),
+    /// The set and index by which MinIO's metrics name it.
+    pub position: (u16, u8),
     /// Whether the layout assigns any slot to it.
     pub holds_data: bool,
     /// Whether it is being rebuilt.

@@ -216,29 +216,19 @@ fn files(path: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 }
 
 #[test]
-fn rejects_change_of_set_size_or_set_count() {
+fn registered_drives_and_width_override_the_arguments() {
     let four = start(&[]);
-    let home = Arc::clone(&four.home);
+    let (home, expected) = (Arc::clone(&four.home), four.drives.clone());
     four.stop();
-    for (argument, drives) in [("d{1...3}", 3), ("d{1...8}", 8)] {
-        let line = startup_error(home.path(), &[], &[argument]);
-        let message = "sarsen: d1: the erasure set was formatted with 4 drives, but ";
-        let remedy = "list all original drives, and add new drives with `sarsen admin layout add`";
-        assert_eq!(line, format!("{message}{drives} are configured; {remedy}"));
+    for variables in [
+        &[][..],
+        &[("SARSEN_ERASURE_SET_DRIVE_COUNT", "2")],
+        &[("SARSEN_STORAGE_CLASS_STANDARD", "EC:4")],
+    ] {
+        let running = start_in(Arc::clone(&home), variables, &["d{1...2}"]);
+        assert_eq!(running.drives, expected, "{variables:?}");
+        running.stop();
     }
-    // Keep the secret off the drives, so that startup does not fail for lack of shares.
-    let two_drive_sets = [
-        ("SARSEN_ERASURE_SET_DRIVE_COUNT", "2"),
-        ("SARSEN_STATE_DIR", "state"),
-    ];
-    let home = Arc::new(tempfile::tempdir().unwrap());
-    start_in(Arc::clone(&home), &two_drive_sets, &["d{1...4}"]).stop();
-    let line = startup_error(home.path(), &two_drive_sets, &["d{1...2}"]);
-    assert_eq!(
-        line,
-        "sarsen: the pool has 4 drives, but 2 are configured; list all original drives, and add \
-         new drives with `sarsen admin layout add`"
-    );
 }
 
 /// Returns the modification time of `path` and of everything below it.
@@ -256,7 +246,7 @@ fn too_new_drive_stops_node_without_writes_but_corrupt_one_does_not() {
     let file = home.path().join("d3/sarsen.json");
     let original = std::fs::read_to_string(&file).unwrap();
     let level = format!(",\n  \"level\": {}", drive::FormatLevel::NEWEST);
-    let current = format!("\"format\": 2{level}");
+    let current = format!("\"format\": 3{level}");
     assert!(original.contains(&current), "{original}");
     let with_format = |format: &str| original.replace(&current, &format!("\"format\": {format}"));
     let install = |text: String| {
@@ -279,7 +269,7 @@ fn too_new_drive_stops_node_without_writes_but_corrupt_one_does_not() {
 
     for (format, cause) in [
         ("9", "drive format 9"),
-        ("2,\n  \"level\": 200", "format level 200"),
+        ("3,\n  \"level\": 200", "format level 200"),
     ] {
         install(with_format(format));
         let before = modification_times(home.path());

@@ -27,9 +27,7 @@ fn drive(set: u16) -> Arc<dyn Drive> {
     let identity = DriveIdentity {
         deployment: DeploymentId::from_bytes([7; 16]),
         drive: DriveId::from_bytes([1; 16]),
-        pool: 0,
-        set,
-        drive_index: 0,
+        number: set,
     };
     Arc::new(MemoryDrive::new(identity, u64::from(set)))
 }

@@ -37,9 +37,7 @@ async fn open_cluster_state() -> Arc<ClusterState> {
     let identity = Identity {
         deployment: DeploymentId::from_bytes([7; 16]),
         drive: DriveId::from_bytes([1; 16]),
-        pool: 0,
-        set: 0,
-        drive_index: 0,
+        number: 0,
     };
     let drive = Arc::new(MemoryDrive::new(identity, 0)) as Arc<dyn Drive>;
     let secret = ClusterSecret::generate().expect("randomness");

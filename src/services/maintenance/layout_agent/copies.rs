@@ -18,19 +18,13 @@ const SAVE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Makes the local drives reject requests while the cluster state has an older layout than they do.
 /// Call it before the node serves clients or exports its drives.
-pub fn load_layouts(store: &Store) -> BoxFuture<'_, ()> {
+pub fn load_layout(store: &Store) -> BoxFuture<'_, ()> {
     Box::pin(async move {
-        for mover in store
-            .pool_ids()
-            .into_iter()
-            .filter_map(|pool| store.mover(pool))
-        {
-            load_newest(&mover).await;
-        }
+        load_newest(&store.mover()).await;
     })
 }
 
-/// Returns the newest copy, if any, or `None` if no local drive of the pool responds.
+/// Returns the newest copy, if any, or `None` if no local drive responds.
 async fn load_newest(mover: &Mover) -> Option<Option<Layout>> {
     let mut encoded = mover.load_layouts().await?;
     encoded.dedup();
@@ -57,7 +51,7 @@ impl Agent {
             let state = self.cluster_state.view();
             let mut saved = self.saved_revision.lock().await;
             if saved.is_none()
-                && let Some(loaded) = load_newest(&self.mover).await
+                && let Some(loaded) = load_newest(&self.store.mover()).await
             {
                 *saved = Some(loaded.as_ref().map_or(0, |copy| copy.revision));
                 newest = newest
@@ -66,19 +60,19 @@ impl Agent {
                     .max_by_key(|copy| copy.revision);
             }
             drop(saved);
-            match (state.layouts.get(&self.pool), &newest) {
+            let layout = &state.layout;
+            match &newest {
                 _ if self.cluster_state.is_read_only() => {}
-                (Some(layout), Some(copy)) if layout.revision < copy.revision => {
+                Some(copy) if layout.revision < copy.revision => {
                     if !layout.is_confirmed(state.generation) {
                         tracing::warn!(
-                            pool = self.pool,
                             "the restored cluster state has an outdated layout; proposing this node's copy"
                         );
                         self.propose(LayoutChange::Adopt(Box::new(Layout::clone(copy))))
                             .await;
                     }
                 }
-                (Some(layout), _) => {
+                _ => {
                     newest = Some(layout.clone());
                     if layout.awaits_report(self.node, state.generation) {
                         self.report(layout.revision).await;
@@ -87,7 +81,6 @@ impl Agent {
                         next_save = Instant::now() + SAVE_INTERVAL;
                     }
                 }
-                (None, _) => {}
             }
             self.wait_for_change(&state).await;
         }
@@ -110,14 +103,12 @@ impl Agent {
         let saved = saved.as_mut()?;
         if *saved < revision {
             let state = self.cluster_state.view();
-            let layout = state
-                .layouts
-                .get(&self.pool)
-                .filter(|layout| layout.revision >= revision)?;
-            // The rows of an unchanged pool follow from its arguments.
+            let layout = Some(&state.layout).filter(|layout| layout.revision >= revision)?;
+            // Unchanged rows follow from the drive arguments.
             let is_saved = layout.plan_revision == 0
                 || self
-                    .mover
+                    .store
+                    .mover()
                     .save_layout(serde_json::to_vec(layout).ok()?)
                     .await;
             *saved = is_saved.then_some(layout.revision)?;

@@ -4,11 +4,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use admin_types::jobs::JobKind;
+use cluster_state::State;
+use drive::Status;
 use layout::{LayoutChange, RowRef, Step};
-use store::{Purge, Route, Transfer, TransferKind};
+use store::{Mover, Purge, Route, Transfer, TransferKind};
 use support::Backoff;
 use tokio::time::{Instant, sleep};
-use types::{Epoch, Slot};
+use types::{Epoch, Slot, SlotMask};
 
 use super::Agent;
 use crate::runner::{self, Job, JobError, Progress};
@@ -22,6 +24,9 @@ const ROUNDS_MAX: usize = 8;
 const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
 
+/// How often a drive is checked for data of retired namespaces.
+const RETIRED_POLL_INTERVAL: Duration = Duration::from_secs(3);
+
 /// Every attempt to merge restarts the target's rebuild, so the delay must outgrow its duration.
 const MERGE_RETRY_DELAY_MAX: Duration = Duration::from_hours(30 * 24);
 
@@ -33,13 +38,13 @@ impl Agent {
         let mut next_merge = Instant::now();
         let mut last_slot = None;
         self.clean_up(source).await;
-        while let Some((kind, routes)) = self.next_routes(source, last_slot, next_merge) {
+        while let Some((mover, kind, routes)) = self.next_routes(source, last_slot, next_merge) {
             if kind == TransferKind::Merge && Instant::now() < next_merge {
                 sleep(RETRY_DELAY_MIN).await;
                 continue;
             }
             last_slot = routes.keys().next_back().copied();
-            let mut transfer = self.mover.transfer(kind, source, routes);
+            let mut transfer = mover.transfer(kind, source, routes);
             let finished = match kind {
                 TransferKind::Mirror => self.mirror(source, &mut transfer).await,
                 TransferKind::Merge => self.merge(source, &mut transfer).await,
@@ -61,7 +66,7 @@ impl Agent {
 
     fn log_failure(&self, drive: u16, error: &str) {
         tracing::warn!(
-            drive = self.mover.endpoint(drive),
+            drive = self.store.mover().endpoint(drive),
             error,
             "failed to move some data off a drive; will retry"
         );
@@ -71,7 +76,7 @@ impl Agent {
     async fn clean_up(&self, source: u16) {
         let steps = self
             .view(&self.cluster_state.view())
-            .map(|view| view.cleanup_steps(source));
+            .map(|(view, _)| view.cleanup_steps(source));
         for (step, rows) in steps.into_iter().flatten() {
             self.propose_step(step, rows).await;
         }
@@ -84,9 +89,9 @@ impl Agent {
         source: u16,
         last_slot: Option<Slot>,
         next_merge: Instant,
-    ) -> Option<(TransferKind, BTreeMap<Slot, Route>)> {
+    ) -> Option<(Mover, TransferKind, BTreeMap<Slot, Route>)> {
         let state = self.cluster_state.view();
-        let view = self.view(&state)?;
+        let (view, mover) = self.view(&state)?;
         let mut candidates = [
             (TransferKind::Merge, Vec::from_iter(view.merges(source))),
             (TransferKind::Mirror, view.copies(source).collect()),
@@ -112,6 +117,7 @@ impl Agent {
             )
         };
         Some((
+            mover,
             kind,
             due.into_iter()
                 .take(SLOTS_PER_TRANSFER)
@@ -125,7 +131,7 @@ impl Agent {
             self.start_round(Step::Copy, row_refs(transfer), transfer)
                 .await?;
             let started = Instant::now();
-            self.run_job(JobKind::Rebalance, source, Work::Round(transfer))
+            self.run_job(JobKind::Relocation, source, Work::Round(transfer))
                 .await;
             if started.elapsed() < SHORT_ROUND {
                 break;
@@ -134,6 +140,7 @@ impl Agent {
         // A drive of the row may have failed since the copy began.
         let ready = Vec::from_iter(
             self.view(&self.cluster_state.view())?
+                .0
                 .copies(source)
                 .map(|(at, _)| at),
         );
@@ -167,9 +174,9 @@ impl Agent {
         let epoch = self.propose_step(step, rows).await?;
         self.wait_until_enforced(epoch.as_u64()).await?;
         let state = self.cluster_state.view();
-        let layout = state.layouts.get(&self.pool)?;
+
         let started = transfer.routes().iter().filter(|(slot, route)| {
-            let row = &layout.rows[slot.index()];
+            let row = &state.layout.rows[slot.index()];
             let target = match step {
                 Step::StartMerge(_) => row.drive_at(route.position),
                 _ => row.transfer.and(row.moves.first()).map(|next| next.target),
@@ -182,36 +189,69 @@ impl Agent {
     }
 
     /// Deletes the slots from which a drive has been released.
-    pub(super) async fn purge(&self, drive: u16) -> Option<Epoch> {
+    pub(super) async fn purge_released(&self, drive: u16) -> Option<Epoch> {
         let state = self.cluster_state.view();
-        let view = self.view(&state)?;
+        let (view, _) = self.view(&state)?;
         let slots = Some(Vec::from_iter(view.releases(drive))).filter(|slots| !slots.is_empty())?;
-        // The drive must reject requests for these slots from now on, even after a restore.
-        self.wait_until_enforced(view.layout.revision).await?;
-        self.save(view.layout.revision).await?;
-        let grants = state.leases.iter().map(|lease| lease.epoch());
-        let fence = grants
-            .fold(Epoch::from_u64(view.layout.revision), Epoch::max)
-            .max(state.membership_epoch(self.pool));
-        drop(state);
-        let mut purge = self.mover.purge(
-            drive,
-            slots.iter().map(|(slot, _)| Slot::new(*slot)).collect(),
-            fence,
-        )?;
-        if let Some(error) = self
-            .run_job(JobKind::Rebalance, drive, Work::Purge(&mut purge))
-            .await
+        let mask = slots.iter().map(|(slot, _)| Slot::new(*slot)).collect();
+        self.purge(&state, drive, state.layout.namespace, mask)
+            .await?;
+        self.propose(LayoutChange::Cleaned { drive, slots }).await
+    }
+
+    /// Deletes what a drive still has in retired namespaces. The drive itself records that it has done
+    /// so, because it may be offline for longer than any change takes.
+    pub(super) async fn purge_retired(&self, drive: u16) -> Option<()> {
+        let (state, mover) = (self.cluster_state.view(), self.store.mover());
+        if !state.layout.is_confirmed(state.generation)
+            || mover.drive_status(drive) == Status::ReadOnly
         {
-            tracing::warn!(
-                drive = self.mover.endpoint(drive),
-                error,
-                "failed to delete data that has moved to other drives; will retry"
-            );
-            sleep(RETRY_DELAY_MAX).await;
             return None;
         }
-        self.propose(LayoutChange::Cleaned { drive, slots }).await
+        let mut purged = mover.purged_namespaces(drive).await?;
+        for namespace in state.layout.retired_namespaces() {
+            if purged.insert(namespace) {
+                self.purge(&state, drive, namespace, SlotMask::all())
+                    .await?;
+                mover.save_purged_namespaces(drive, &purged).await?;
+            }
+        }
+        drop(state);
+        sleep(RETIRED_POLL_INTERVAL).await;
+        Some(())
+    }
+
+    /// Deletes slots of a namespace from a drive. The confirmed layout in `state` must not need them.
+    async fn purge(
+        &self,
+        state: &State,
+        drive: u16,
+        namespace: u16,
+        slots: SlotMask,
+    ) -> Option<()> {
+        let revision = state.layout.revision;
+        // The drive must reject requests for these slots from now on, even after a restore.
+        self.wait_until_enforced(revision).await?;
+        self.save(revision).await?;
+        let grants = state.leases.iter().map(|lease| lease.epoch());
+        let fence = grants
+            .fold(Epoch::from_u64(revision), Epoch::max)
+            .max(state.membership_epoch());
+        let mover = self.store.mover();
+        let mut purge = mover.purge(drive, namespace, slots, fence)?;
+        let Some(error) = self
+            .run_job(JobKind::Relocation, drive, Work::Purge(&mut purge))
+            .await
+        else {
+            return Some(());
+        };
+        tracing::warn!(
+            drive = mover.endpoint(drive),
+            error,
+            "failed to delete data that has moved to other drives; will retry"
+        );
+        sleep(RETRY_DELAY_MAX).await;
+        None
     }
 
     /// Runs `work` within the budget of background jobs. Returns the error that ended a purge.
@@ -224,7 +264,7 @@ impl Agent {
             error: &mut error,
         };
         self.runner
-            .run_alone(kind, &self.mover.endpoint(drive), job)
+            .run_alone(kind, &self.store.mover().endpoint(drive), job)
             .await;
         error
     }

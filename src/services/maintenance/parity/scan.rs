@@ -12,7 +12,7 @@ use support::Backoff;
 use tokio::time::{Instant, sleep};
 use types::{BucketId, VersionId};
 
-use super::{POLL_INTERVAL, PoolParity, stored_parity};
+use super::{NamespaceParity, POLL_INTERVAL, stored_parity};
 use crate::runner::checkpoint::SetCheckpoint;
 use crate::runner::{Extent, Job, JobError, Progress, Step};
 
@@ -94,16 +94,16 @@ struct ActiveScan {
 }
 
 pub(super) struct ScanJob<'a> {
-    pool: &'a PoolParity<'a>,
+    namespace: &'a NamespaceParity<'a>,
     active: Option<ActiveScan>,
     /// By partition and operator's request: the number of failed passes, and the time of the next.
     retries: BTreeMap<(usize, u64), (u32, Instant)>,
 }
 
 impl<'a> ScanJob<'a> {
-    pub(super) fn new(pool: &'a PoolParity<'a>) -> Self {
+    pub(super) fn new(namespace: &'a NamespaceParity<'a>) -> Self {
         Self {
-            pool,
+            namespace,
             active: None,
             retries: BTreeMap::new(),
         }
@@ -111,11 +111,11 @@ impl<'a> ScanJob<'a> {
 
     /// Keeps the active scan if it is still valid, or selects the next one that is due.
     fn select_scan(&mut self, progress: &Progress) {
-        let pool = self.pool;
-        let view = pool.cluster_state.view();
-        let stored = stored_parity(&view, pool.id);
-        let mut assigned = pool.store.expirer().assigned_sets();
-        assigned.retain(|id| id >> 16 == usize::from(pool.id));
+        let namespace = self.namespace;
+        let view = namespace.cluster_state.view();
+        let stored = stored_parity(&view, namespace.id);
+        let mut assigned = namespace.store.expirer().assigned_sets();
+        assigned.retain(|id| id >> 16 == usize::from(namespace.id));
         self.retries
             .retain(|(id, scan), _| assigned.contains(id) && *scan == stored.applied_scan);
         progress.set_deferred_retry(!self.retries.is_empty());
@@ -127,11 +127,11 @@ impl<'a> ScanJob<'a> {
             return;
         }
         self.active = assigned.into_iter().find_map(|partition| {
-            let mut state = ScanState::load(pool.cluster_state, partition);
+            let mut state = ScanState::load(namespace.cluster_state, partition);
             let retry = self.retries.get(&(partition, stored.applied_scan));
             let is_due = state.is_pending(&stored)
                 && retry.is_none_or(|(_, at)| *at <= Instant::now())
-                && (state.requested_parity(&stored).is_some() || pool.may_reclaim());
+                && (state.requested_parity(&stored).is_some() || namespace.may_reclaim());
             let pass = is_due.then(|| state.resume(&stored))?;
             let mut buckets = Vec::from_iter(view.buckets.values().map(|bucket| bucket.id()));
             progress.set(
@@ -160,9 +160,9 @@ impl Job for ScanJob<'_> {
             self.select_scan(progress);
             let active = self.active.as_ref();
             match active.map(|scan| scan.state.requested_parity(&scan.stored).is_some()) {
-                Some(true) if self.pool.reencoder.is_ready() => return Ok(()),
+                Some(true) if self.namespace.is_ready() => return Ok(()),
                 Some(true) => progress.set_waiting("all drives to be healthy, and moves to end"),
-                Some(false) if self.pool.may_reclaim() => return Ok(()),
+                Some(false) if self.namespace.may_reclaim() => return Ok(()),
                 Some(false) | None => progress.finish_pass(),
             }
             sleep(POLL_INTERVAL).await;
@@ -174,7 +174,7 @@ impl Job for ScanJob<'_> {
             return Ok(Step::PassFinished);
         };
         if let Some(&bucket) = active.buckets.last() {
-            active.advance(self.pool, bucket, progress).await?;
+            active.advance(self.namespace, bucket, progress).await?;
             return Ok(Step::Continue);
         }
         active.state.finish_pass();
@@ -191,9 +191,13 @@ impl Job for ScanJob<'_> {
         let Some(active) = &self.active else {
             return Ok(());
         };
-        SetCheckpoint::new(self.pool.cluster_state, JobKind::Parity, active.partition)
-            .save(&active.state)
-            .await
+        SetCheckpoint::new(
+            self.namespace.cluster_state,
+            JobKind::Parity,
+            active.partition,
+        )
+        .save(&active.state)
+        .await
     }
 }
 
@@ -201,11 +205,11 @@ impl ActiveScan {
     /// Re-encodes some candidates of the current page, and moves past it after the last.
     async fn advance(
         &mut self,
-        pool: &PoolParity<'_>,
+        namespace: &NamespaceParity<'_>,
         bucket: BucketId,
         progress: &Progress,
     ) -> Result<(), JobError> {
-        let limits = pool.limits(
+        let limits = namespace.limits(
             self.state
                 .requested_parity(&self.stored)
                 .unwrap_or_default(),
@@ -219,7 +223,7 @@ impl ActiveScan {
                     .clone()
                     .filter(|_| pass.bucket == bucket.as_u64());
                 let after = after.and_then(|(key, id)| Some((key, VersionId::parse(&id).ok()?)));
-                let page = pool
+                let page = namespace
                     .reencoder
                     .scan(self.partition, bucket, after, limits)
                     .await?;
@@ -228,10 +232,10 @@ impl ActiveScan {
             }
         };
         let before = page.candidates.len();
-        let failed = pool
+        let failed = namespace
             .change_versions(|| page.candidates.pop(), limits, progress)
             .await;
-        if pool.reencoder.is_ready() {
+        if namespace.is_ready() {
             pass.failed += failed.len() as u64;
         } else {
             page.candidates.extend(failed);

@@ -1,6 +1,5 @@
 //! Tracks the progress, rate and last error of a job.
 
-use std::collections::BTreeSet;
 use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,10 +28,10 @@ pub enum Extent {
     LeasedKeys,
     /// All record keys in the partition with this ID.
     SetKeys(usize),
-    /// The record keys of this node's rebuilding positions in this pool.
-    RebuildKeys(u16),
-    /// All record keys in these pools.
-    PoolKeys(BTreeSet<u16>),
+    /// The record keys of this node's rebuilding positions.
+    RebuildKeys,
+    /// All record keys.
+    AllKeys,
     /// The current objects in one bucket, or in all.
     Objects(Option<BucketId>),
     /// The versions in one bucket, or in all.

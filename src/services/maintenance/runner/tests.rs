@@ -120,7 +120,7 @@ async fn heal_yields_to_clients_unless_its_speed_is_set() {
 #[tokio::test(start_paused = true)]
 async fn working_kinds_share_the_budget_in_proportion_to_their_speeds() {
     let fixture = Fixture::new();
-    let kinds = [JobKind::Heal, JobKind::Rebalance, JobKind::Lifecycle];
+    let kinds = [JobKind::Heal, JobKind::Relocation, JobKind::Lifecycle];
     let tasks = kinds.map(|kind| fixture.spawn(kind, FakeJob::default()));
     assert_eq!(fixture.measure(kinds).await, [42, 42, 17]);
     fixture.control(ControlChange::Budget { percent: Some(24) });

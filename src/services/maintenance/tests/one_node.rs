@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_state::{ClusterSecret, ClusterState, ClusterStateConfig, Command};
+use cluster_state::{ClusterSecret, ClusterState, ClusterStateConfig, Command, PositionedDrive};
 use drive::{Drive, Fault, MemoryDrive};
 use maintenance::{
     ClusterBucketState, DeleteBucketError, Maintenance, MaintenanceConfig, StoreSync,
@@ -16,13 +16,13 @@ use maintenance::{
 use proto::forward::{ForwardRequest, ForwardResponse};
 use store::{
     BucketStateSource, DeleteParams, ForwardError, ForwardFuture, ForwardTransport, NewUpload,
-    NoPeers, ObjectMetadata, Preconditions, PutParams, SetConfig, Store, StoreServices, Versioning,
+    NoPeers, ObjectMetadata, Preconditions, PutParams, Store, StoreConfig, StoreServices,
+    Versioning,
 };
 use tokio::sync::watch;
 use tokio::time::sleep;
 use types::{
-    BucketId, DeploymentId, Epoch, Geometry, NodeId, ObjectKey, Slot, StartId, StorageClass,
-    Timestamp,
+    BucketId, DeploymentId, Epoch, NodeId, ObjectKey, Slot, StartId, StorageClass, Timestamp,
 };
 
 /// A single process whose store never catches up with the cluster state.
@@ -64,21 +64,19 @@ async fn start_node(
     leaseholders: Arc<dyn ForwardTransport>,
 ) -> (Arc<ClusterState>, Arc<Store>) {
     let deployment = DeploymentId::from_bytes([7; 16]);
-    let geometry = Geometry::new(2, 2).unwrap();
-    let set = SetConfig {
+    let layout = layout::Layout::new(4, 2, [1; 4]);
+    let config = StoreConfig {
         deployment,
-        pool: 0,
         drives: as_dyn_drives(drives),
-        nodes: Vec::new(),
-        standard: geometry,
-        reduced: geometry,
+        layout: &layout,
+        parity: placement::ConfiguredParity::default(),
         membership: Epoch::default(),
     };
     let services = StoreServices {
         transport: leaseholders,
         ..StoreServices::fixture()
     };
-    let store = Arc::new(Store::new(deployment, vec![set], services));
+    let store = Arc::new(Store::new(config, services));
     let config = ClusterStateConfig::single_node(
         as_dyn_drives(drives),
         ClusterSecret::generate().unwrap(),
@@ -89,6 +87,16 @@ async fn start_node(
         .wait_ready(Duration::from_secs(10))
         .await
         .unwrap();
+    let assignment = |drive: &MemoryDrive| PositionedDrive {
+        number: drive.identity().number,
+        drive: drive.identity().drive.to_string(),
+    };
+    let bootstrap = Command::Bootstrap {
+        deployment: deployment.to_string(),
+        drives: drives.iter().map(assignment).collect(),
+        layout: Box::new(layout),
+    };
+    cluster_state.propose(bootstrap).await.unwrap();
     let grant = Command::GrantAllSlots {
         node: 1,
         incarnation: 1,
@@ -104,7 +112,7 @@ async fn start_node(
 /// Uploads must not be aborted while the deletion can still be cancelled.
 #[tokio::test(start_paused = true)]
 async fn bucket_is_deleted_before_its_uploads_are_aborted() {
-    let drives = [0, 1, 2, 3].map(|drive_index| MemoryDrive::at(0, drive_index));
+    let drives = [0, 1, 2, 3].map(MemoryDrive::at);
     let (cluster_state, store) = start_node(&drives, Arc::new(NoPeers)).await;
     let create = Command::CreateBucket {
         name: "abc".into(),
@@ -142,7 +150,7 @@ async fn bucket_is_deleted_before_its_uploads_are_aborted() {
 
 #[tokio::test(start_paused = true)]
 async fn node_with_stale_state_cannot_delete_bucket() {
-    let drives = [0, 1, 2, 3].map(|drive_index| MemoryDrive::at(0, drive_index));
+    let drives = [0, 1, 2, 3].map(MemoryDrive::at);
     let (cluster_state, store) = start_node(&drives, Arc::new(Lagging)).await;
     let create = Command::CreateBucket {
         name: "abc".into(),
@@ -164,7 +172,7 @@ async fn node_with_stale_state_cannot_delete_bucket() {
 
 #[tokio::test(start_paused = true)]
 async fn deleting_bucket_accepts_writes_only_under_older_leases() {
-    let drives = [0, 1, 2, 3].map(|drive_index| MemoryDrive::at(0, drive_index));
+    let drives = [0, 1, 2, 3].map(MemoryDrive::at);
     let (cluster_state, _store) = start_node(&drives, Arc::new(NoPeers)).await;
     let name = || "abc".to_owned();
     let create = Command::CreateBucket {
@@ -200,7 +208,7 @@ async fn deleting_bucket_accepts_writes_only_under_older_leases() {
 
 #[tokio::test(start_paused = true)]
 async fn tombstones_are_collected_without_a_restart() {
-    let drives = [0, 1, 2, 3].map(|drive_index| MemoryDrive::at(0, drive_index));
+    let drives = [0, 1, 2, 3].map(MemoryDrive::at);
     let (cluster_state, store) = start_node(&drives, Arc::new(NoPeers)).await;
     let tasks = Maintenance::start(Arc::clone(&store), MaintenanceConfig::default());
     let stats = tasks.stats();
@@ -244,7 +252,7 @@ async fn tombstones_are_collected_without_a_restart() {
 /// leaseholder.
 #[tokio::test(start_paused = true)]
 async fn forced_recovery_revokes_leases() {
-    let drives = [0, 1, 2, 3].map(|drive_index| MemoryDrive::at(0, drive_index));
+    let drives = [0, 1, 2, 3].map(MemoryDrive::at);
     let (cluster_state, store) = start_node(&drives, Arc::new(NoPeers)).await;
     assert!(store.holds_lease(Slot::new(7)));
     let mut recovered = cluster_state::State::clone(&cluster_state.view());

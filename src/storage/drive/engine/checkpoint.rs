@@ -4,10 +4,8 @@ use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use parking_lot::Mutex;
-use types::{Epoch, Slot};
 
 use super::log::LogPosition;
 use super::manifest::{Manifest, ManifestStore};
@@ -166,7 +164,7 @@ impl Checkpointer {
         });
         next.generation += 1;
         next.rebuild_state = self.shared.health.rebuild_state();
-        next.fences = self.fences();
+        next.fences = Vec::from_iter(self.shared.fences.read().clone());
         next.watermarks = self.shared.watermarks.read().clone();
         if let Err(error) = self.manifests.write(&next, &self.shared.failpoints) {
             self.discard_new_runs(&mut checkpoint, &next);
@@ -212,19 +210,6 @@ impl Checkpointer {
             *tree = Arc::new(next);
             tasks.frozen.drain(..flushed);
         });
-    }
-
-    fn fences(&self) -> Vec<(Slot, Epoch)> {
-        let fences = self
-            .shared
-            .fences
-            .iter()
-            .map(|fence| fence.load(Ordering::Acquire));
-        (0..Slot::COUNT)
-            .zip(fences)
-            .filter(|(_, fence)| *fence > 0)
-            .map(|(slot, fence)| (Slot::new(slot), Epoch::from_u64(fence)))
-            .collect()
     }
 
     /// Removes runs that neither of the two newest manifests lists.

@@ -179,9 +179,9 @@ pub(super) struct Committer {
     pub(super) tree: Arc<Tree>,
     pub(super) pending: PendingBatch,
     /// The fence of each slot, including those raised by the pending batch.
-    pub(super) fences: Vec<Epoch>,
+    pub(super) fences: BTreeMap<Slot, Epoch>,
     /// The highest sequence number ever received for each slot.
-    pub(super) max_seq: Vec<SequenceNumber>,
+    pub(super) max_seq: BTreeMap<Slot, SequenceNumber>,
     /// The commit watermarks, including those in the pending batch.
     pub(super) watermarks: Watermarks,
     /// Records that may supersede others once they are marked committed.
@@ -196,7 +196,7 @@ pub(super) struct Committer {
 /// committed.
 #[derive(Default)]
 pub(super) struct PruneQueue {
-    slots: BTreeMap<u16, BTreeMap<SequenceNumber, RecordScope>>,
+    slots: BTreeMap<Slot, BTreeMap<SequenceNumber, RecordScope>>,
     len: usize,
 }
 
@@ -204,7 +204,7 @@ impl PruneQueue {
     /// Adds a key, unless the queue is full.
     pub(super) fn push(&mut self, slot: Slot, seq: SequenceNumber, scope: RecordScope) {
         if self.len < MAX_PRUNE_CANDIDATES {
-            let slot = self.slots.entry(slot.number()).or_default();
+            let slot = self.slots.entry(slot).or_default();
             self.len += usize::from(slot.insert(seq, scope).is_none());
         }
     }
@@ -215,7 +215,7 @@ impl PruneQueue {
         slot: Slot,
         watermarks: &Watermarks,
     ) -> Vec<RecordScope> {
-        let Some(by_seq) = self.slots.get_mut(&slot.number()) else {
+        let Some(by_seq) = self.slots.get_mut(&slot) else {
             return Vec::new();
         };
         let mut taken: Vec<_> = by_seq
@@ -224,7 +224,7 @@ impl PruneQueue {
             .collect();
         self.len -= taken.len();
         if by_seq.is_empty() {
-            self.slots.remove(&slot.number());
+            self.slots.remove(&slot);
         }
         RecordScope::combine(&mut taken);
         taken
@@ -234,8 +234,8 @@ impl PruneQueue {
 /// The committer's initial state, produced by log replay.
 pub(super) struct CommitterInit {
     pub(super) log: LogWriter,
-    pub(super) fences: Vec<Epoch>,
-    pub(super) max_seq: Vec<SequenceNumber>,
+    pub(super) fences: BTreeMap<Slot, Epoch>,
+    pub(super) max_seq: BTreeMap<Slot, SequenceNumber>,
     pub(super) watermarks: Watermarks,
     pub(super) prune_queue: PruneQueue,
     /// Bytes of log that a restart would have to replay.
@@ -522,9 +522,7 @@ impl Committer {
             }
         }
         for (slot, epoch) in pending.raised_fences.drain(..) {
-            if let Some(fence) = self.shared.fences.get(slot.index()) {
-                fence.store(epoch.as_u64(), Ordering::Release);
-            }
+            self.shared.fences.write().insert(slot, epoch);
         }
         if let Some(rebuild_state) = pending.rebuild_state {
             self.shared.health.set_rebuild_state(rebuild_state);
@@ -607,11 +605,7 @@ impl Committer {
                     last_batch: segment.last_batch.load(Ordering::Relaxed),
                 })
                 .collect(),
-            max_seq: (0..Slot::COUNT)
-                .zip(&self.max_seq)
-                .filter(|(_, seq)| **seq > SequenceNumber::ZERO)
-                .map(|(slot, seq)| (Slot::new(slot), *seq))
-                .collect(),
+            max_seq: Vec::from_iter(self.max_seq.clone()),
         };
         self.bytes_since_freeze = 0;
         self.segment_at_freeze = self.log.active().id;

@@ -239,7 +239,8 @@ impl Compactor {
     fn run_pass(&mut self, checkpointer: &Checkpointer) {
         if checkpointer.shared.is_standalone() {
             self.repair_runs(checkpointer);
-        } else {
+        }
+        if !checkpointer.shared.keeps_damage() {
             self.salvager.salvage(checkpointer);
         }
         // While a block awaits its retry, these would fail on it and mark their inputs as damaged.
@@ -251,7 +252,7 @@ impl Compactor {
     }
 
     /// Rewrites the runs of a standalone drive that lack a second intact copy. Blocks without any
-    /// intact copy stay: only an operator may discard them.
+    /// intact copy stay.
     fn repair_runs(&mut self, checkpointer: &Checkpointer) {
         let shared = &checkpointer.shared;
         let open_runs = shared.tree().runs.clone();
@@ -273,7 +274,7 @@ impl Compactor {
                     Err(error) => tracing::warn!(file, %error, "failed to rewrite an index file"),
                 }
             }
-            if run.is_damaged() && self.reported.insert(id.0) {
+            if run.is_damaged() && shared.keeps_damage() && self.reported.insert(id.0) {
                 tracing::error!(
                     file,
                     "a block of the index is damaged and has no intact copy; stop the server and \

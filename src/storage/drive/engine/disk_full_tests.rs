@@ -19,11 +19,10 @@ use crate::queue_entry::QueueWrite;
 /// Mounts a file system of `size` and formats it as a drive.
 pub(super) fn formatted_mount(size: &str) -> TestMount {
     let disk = TestMount::new(size);
-    let geometry = types::Geometry::new(2, 2).unwrap();
     format(
         disk.path(),
         &identity(),
-        geometry,
+        false,
         &crate::encryption::tests::secret(),
         None,
     )

@@ -61,7 +61,7 @@ pub(super) fn put_floor(out: &mut Vec<u8>, slot: Slot, epoch: Epoch) {
 fn put_slot_entry(out: &mut Vec<u8>, kind: u8, slot: Slot, numbers: &[u64]) {
     let offset = out.len();
     begin_entry(out, kind);
-    out.extend_from_slice(&slot.number().to_le_bytes());
+    out.extend_from_slice(&slot.to_stored().to_le_bytes());
     out.extend_from_slice(&[0; 6]);
     for number in numbers {
         out.extend_from_slice(&number.to_le_bytes());
@@ -236,7 +236,7 @@ pub(super) fn decode(bytes: &[u8]) -> Option<(Entry<'_>, &[u8])> {
 
 fn decode_slot_entry(kind: u8, entry: &[u8]) -> Option<Entry<'_>> {
     let mut fields = FieldReader(entry.get(8..)?);
-    let slot = Slot::new(fields.u16().filter(|slot| *slot < Slot::COUNT)?);
+    let slot = Slot::from_stored(fields.u16()?);
     fields.expect_zeros(6)?;
     let epoch = Epoch::from_u64(fields.u64()?);
     match kind {
@@ -257,7 +257,7 @@ mod tests {
 
     #[test]
     fn every_entry_kind_round_trips() {
-        let slot = Slot::new(77);
+        let slot = Slot::new(77).in_namespace(5);
         let watermark = CommitWatermark {
             slot,
             epoch: Epoch::new(0, 3),

@@ -347,15 +347,13 @@ fn read_caller_keys(shared: &EngineState) -> Result<Vec<(Bytes, Bytes)>, Error> 
     Ok(entries)
 }
 
-/// Returns the identity of a KV engine. Its position is in no layout, so that a node never takes it
+/// Returns the identity of a KV engine. Its number is in no layout, so that a node never takes it
 /// for a drive.
 fn kv_identity(drive: &DriveFormat, id: DriveId) -> Identity {
     Identity {
         deployment: drive.identity.deployment,
         drive: id,
-        pool: u16::MAX,
-        set: u16::MAX,
-        drive_index: 0,
+        number: u16::MAX,
     }
 }
 
@@ -367,7 +365,7 @@ fn format_kv(
 ) -> Result<(), Error> {
     let path = dir.kv_path(drive.identity.drive);
     let identity = kv_identity(drive, id);
-    let formatted = format(&path, &identity, drive.geometry, &options.secret, None);
+    let formatted = format(&path, &identity, drive.standalone, &options.secret, None);
     formatted
         .map(drop)
         .map_err(|error| Error::Offline(error.to_string().into()))

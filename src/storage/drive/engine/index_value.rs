@@ -86,7 +86,7 @@ pub(super) fn encode_header(header: &RecordHeader, slot: Slot) -> [u8; RECORD_HE
     bytes[6] = u8::try_from(header.geometry.parity()).expect("at most 16");
     bytes[7] = header.rotation;
     bytes[8..10].copy_from_slice(&parts.to_le_bytes());
-    bytes[10..12].copy_from_slice(&slot.number().to_le_bytes());
+    bytes[10..12].copy_from_slice(&slot.to_stored().to_le_bytes());
     bytes[12..16].copy_from_slice(&header.write_set.to_bytes());
     bytes[16..32].copy_from_slice(&version.to_bytes());
     bytes[32..48].copy_from_slice(&header.prev.to_bytes());
@@ -158,7 +158,7 @@ pub(super) fn decode_header(
     let geometry = Geometry::new(fields.u8()?, fields.u8()?).ok()?;
     let rotation = fields.u8()?;
     let parts = fields.u16()?;
-    let slot = Slot::new(fields.u16().filter(|slot| *slot < Slot::COUNT)?);
+    let slot = Slot::from_stored(fields.u16()?);
     let write_set = WriteSet::from_bytes(fields.array()?)?;
     let version = match (version_form & HAS_ID, fields.array()?) {
         (0, _) => VersionId::Null,
@@ -311,7 +311,7 @@ pub(super) mod tests {
             });
         }
         for header in headers {
-            let bytes = encode_header(&header, Slot::new(1023));
+            let bytes = encode_header(&header, Slot::new(1023).in_namespace(63));
             let location = LogLocation {
                 segment: 1 << 40,
                 offset: 4096,
@@ -324,7 +324,7 @@ pub(super) mod tests {
             key.extend(header.seq.to_bytes().map(|byte| !byte));
             let expected = IndexValue {
                 header,
-                slot: Slot::new(1023),
+                slot: Slot::new(1023).in_namespace(63),
                 location,
             };
             assert_eq!(decode_value(&key, &value), Some(expected));
@@ -348,7 +348,6 @@ pub(super) mod tests {
             (4, 16),
             (5, 0),
             (6, 99),
-            (11, 4),
             (12, 1),
         ] {
             let mut bad = good;

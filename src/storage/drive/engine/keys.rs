@@ -63,14 +63,15 @@ pub(super) fn parse_file(value: &[u8]) -> Option<u32> {
     bytes.try_into().ok().map(u32::from_le_bytes)
 }
 
-/// Identifies usage counters: a bucket ID, and a slot or `None` for the sum over all slots.
+/// Identifies usage counters: a bucket ID with the namespace in its top byte, and a slot or `None`
+/// for the sum over all slots.
 pub(super) type UsageId = (u64, Option<Slot>);
 
 /// Returns the index key of usage counters.
 pub(super) fn usage_key((bucket, slot): UsageId) -> Vec<u8> {
     let bucket = &bucket.to_be_bytes()[..];
     match slot {
-        Some(slot) => [&SLOT_USAGE_PREFIX, bucket, &slot.number().to_be_bytes()].concat(),
+        Some(slot) => [&SLOT_USAGE_PREFIX, bucket, &slot.to_stored().to_be_bytes()].concat(),
         None => [&USAGE_PREFIX, bucket].concat(),
     }
 }
@@ -81,7 +82,9 @@ pub(super) fn parse_usage_key(key: &[u8]) -> Option<UsageId> {
     let (bucket, slot) = id.split_first_chunk()?;
     let slot = match (*prefix, slot) {
         (USAGE_PREFIX, []) => None,
-        (SLOT_USAGE_PREFIX, &[high, low]) => Some(Slot::new(u16::from_be_bytes([high, low]))),
+        (SLOT_USAGE_PREFIX, &[high, low]) => {
+            Some(Slot::from_stored(u16::from_be_bytes([high, low])))
+        }
         _ => return None,
     };
     Some((u64::from_be_bytes(*bucket), slot))

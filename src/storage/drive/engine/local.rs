@@ -230,22 +230,23 @@ impl LocalDrive {
     }
 
     /// Returns the usage of the buckets with IDs in `buckets` for each of `masks`, according to
-    /// this drive's records. It is fastest if the masks are those of the previous call.
+    /// this drive's records in `namespace`. It is fastest with the masks of the previous call.
     ///
     /// Returns `None` until [`Self::advance_usage_full_count`] has counted a drive that lost part
     /// of its index, or whose counters have another version.
     pub fn usage(
         &self,
+        namespace: u16,
         buckets: Range<u64>,
         masks: Vec<SlotMask>,
     ) -> DriveFuture<Option<Vec<DriveUsage>>> {
-        self.submit_read(move |shared| usage::read_buckets(shared, buckets, &masks))
+        self.submit_read(move |shared| usage::read_buckets(shared, namespace, buckets, &masks))
     }
 
-    /// Estimates the bytes that records and shards take on this drive, by slot. The last few
+    /// Estimates the bytes that the records and shards of `namespace` take, by slot. The last few
     /// seconds of writes may be missing. Returns `None` when [`Self::usage`] does.
-    pub fn stored_bytes_by_slot(&self) -> DriveFuture<Option<Vec<u64>>> {
-        self.submit_read(usage::read_stored_bytes)
+    pub fn stored_bytes_by_slot(&self, namespace: u16) -> DriveFuture<Option<Vec<u64>>> {
+        self.submit_read(move |shared| usage::read_stored_bytes(shared, namespace))
     }
 
     /// Returns a number that increases whenever [`Self::usage`] may have changed, or `None` while
@@ -364,11 +365,10 @@ impl LocalDrive {
         self.shared.health.rebuild_state()
     }
 
-    /// Returns the highest fence of any slot.
+    /// Returns the highest fence of any slot in any namespace.
     pub fn highest_fence(&self) -> Epoch {
-        let fences = self.shared.fences.iter();
-        let fences = fences.map(|fence| fence.load(Ordering::Acquire));
-        Epoch::from_u64(fences.max().unwrap_or(0))
+        let fences = self.shared.fences.read();
+        fences.values().max().copied().unwrap_or_default()
     }
 
     /// Stops the drive without flushing, and blocks without a timeout until its threads and running
@@ -488,7 +488,7 @@ impl LocalDrive {
     }
 
     fn start_thread(&self, job: &str, work: impl FnOnce() + Send + 'static) -> Result<(), Error> {
-        let thread = spawn(format!("drive-{}-{job}", self.identity.drive_index), work)?;
+        let thread = spawn(format!("drive-{}-{job}", self.identity.number), work)?;
         self.threads.lock().push(thread);
         Ok(())
     }

@@ -20,8 +20,8 @@ use crate::record_key::{KeySpace, RecordKey};
 pub struct Loss {
     /// What is damaged.
     pub cause: &'static str,
-    /// Objects with a version in the log whose index entry is lost, in key order. Can include
-    /// deleted objects whose space has not been reclaimed.
+    /// Objects with a version in the log whose index entry is lost, in key order and without
+    /// their namespace. Can include deleted objects whose space has not been reclaimed.
     pub objects: Vec<RecordKey>,
 }
 
@@ -73,8 +73,10 @@ pub(super) fn assess(
         });
         read.map_err(|error| from_io(&error))?;
     }
-    let mut objects: Vec<RecordKey> = unindexed.into_values().flatten().collect();
+    let keys = unindexed.into_values().flatten();
+    let mut objects: Vec<RecordKey> = keys.map(|key| key.in_namespace(0)).collect();
     objects.retain(|record_key| record_key.space() == KeySpace::Objects);
+    objects.sort_unstable();
     objects.dedup();
     Ok(Some(Loss { cause, objects }))
 }

@@ -101,18 +101,18 @@ impl Manifest {
         }
         count(&mut out, self.fences.len());
         for (slot, epoch) in &self.fences {
-            out.extend_from_slice(&slot.number().to_le_bytes());
+            out.extend_from_slice(&slot.to_stored().to_le_bytes());
             number(&mut out, epoch.as_u64());
         }
         let watermarks = self.watermarks.to_update();
         count(&mut out, watermarks.floors.len());
         for (slot, epoch) in &watermarks.floors {
-            out.extend_from_slice(&slot.number().to_le_bytes());
+            out.extend_from_slice(&slot.to_stored().to_le_bytes());
             number(&mut out, epoch.as_u64());
         }
         count(&mut out, watermarks.watermarks.len());
         for mark in &watermarks.watermarks {
-            out.extend_from_slice(&mark.slot.number().to_le_bytes());
+            out.extend_from_slice(&mark.slot.to_stored().to_le_bytes());
             for field in [mark.epoch.as_u64(), mark.committed, mark.complete] {
                 number(&mut out, field);
             }
@@ -125,7 +125,7 @@ impl Manifest {
         }
         count(&mut out, self.max_seq.len());
         for (slot, seq) in &self.max_seq {
-            out.extend_from_slice(&slot.number().to_le_bytes());
+            out.extend_from_slice(&slot.to_stored().to_le_bytes());
             out.extend_from_slice(&seq.to_bytes());
         }
         count(&mut out, self.runs.len());
@@ -158,7 +158,7 @@ impl Manifest {
         for index in 0..MAX_PEERS {
             watermarks.record_peer_entry(index, fields.u64()?);
         }
-        let slot = |fields: &mut FieldReader<'_>| fields.u16().map(Slot::new);
+        let slot = |fields: &mut FieldReader<'_>| fields.u16().map(Slot::from_stored);
         let fences = decode_list(&mut fields, |fields| {
             Some((slot(fields)?, Epoch::from_u64(fields.u64()?)))
         })?;

@@ -56,8 +56,8 @@ struct RecoveryState {
     log_keys: LogKeys,
     run_keys: RunKeys,
     table: Memtable,
-    fences: Vec<Epoch>,
-    max_seq: Vec<SequenceNumber>,
+    fences: BTreeMap<Slot, Epoch>,
+    max_seq: BTreeMap<Slot, SequenceNumber>,
     watermarks: Watermarks,
     rebuild_state: RebuildState,
     live_deltas: BTreeMap<u64, i128>,
@@ -97,7 +97,7 @@ pub(super) fn open(
         keys.ok_or_else(|| Error::Offline("the drive is encrypted with another secret".into()))?;
     let external = ExternalMetadata::open(&root, options)?;
     let writable = is_writable(&root, options);
-    let failpoints = options.failpoints.for_drive(expected.drive_index);
+    let failpoints = options.failpoints.for_drive(expected.number);
     let shards = ShardFiles::open(&root, &keys)?.with_open_file_limit(options.limits.open_files);
     let shards = Arc::new(shards.with_failpoints(failpoints.clone()));
     options.record_progress();
@@ -113,7 +113,7 @@ pub(super) fn open(
     let ids = segments.list(writable).map_err(io)?;
     options.record_progress();
     let mut manifests = ManifestStore::new(&index, &keys);
-    manifests.is_duplicated = root.drive_format().is_standalone();
+    manifests.is_duplicated = root.drive_format().standalone;
     let (mut manifest, mut damage) = load_manifest(&manifests, &ids, options)?;
     check_damage_policy(&root, options, damage)?;
     let reserve = SpaceReserve::open(&index);
@@ -214,7 +214,9 @@ fn check_damage_policy(
     options: &Options,
     damage: Option<&str>,
 ) -> Result<(), Error> {
-    let refuses = root.drive_format().is_standalone() && options.on_damage == DamagePolicy::Refuse;
+    let refuses = root.drive_format().standalone
+        && options.on_damage == DamagePolicy::Refuse
+        && !options.has_parity.load(Ordering::Relaxed);
     match damage.filter(|_| refuses) {
         None => Ok(()),
         Some(damage) => Err(Error::Offline(Arc::from(format!(
@@ -257,7 +259,7 @@ fn open_log(
         }
     }
     let mut segments = Segments::open(&log, root.drive_format().identity.drive, &options.limits)?;
-    if root.drive_format().is_standalone() {
+    if root.drive_format().standalone {
         segments.enable_parity(writable);
     }
     Ok(segments)
@@ -453,19 +455,6 @@ fn prepare_active_segment(
 
 impl RecoveryState {
     fn from_manifest(manifest: &Manifest, keys: &DriveKeys) -> Self {
-        let count = usize::from(Slot::COUNT);
-        let mut fences = vec![Epoch::default(); count];
-        for (slot, epoch) in &manifest.fences {
-            if let Some(fence) = fences.get_mut(slot.index()) {
-                *fence = *epoch;
-            }
-        }
-        let mut max_seq = vec![SequenceNumber::ZERO; count];
-        for (slot, seq) in &manifest.max_seq {
-            if let Some(max_seq) = max_seq.get_mut(slot.index()) {
-                *max_seq = *seq;
-            }
-        }
         let mut live_deltas = BTreeMap::new();
         for segment in manifest
             .segments
@@ -478,8 +467,8 @@ impl RecoveryState {
             log_keys: LogKeys::new(keys),
             run_keys: RunKeys::new(keys),
             table: Memtable::default(),
-            fences,
-            max_seq,
+            fences: manifest.fences.iter().copied().collect(),
+            max_seq: manifest.max_seq.iter().copied().collect(),
             watermarks: manifest.watermarks.clone(),
             rebuild_state: manifest.rebuild_state,
             live_deltas,
@@ -505,7 +494,7 @@ impl RecoveryState {
                     self.apply_record(&record, segment.id, u32::try_from(entry_offset).ok()?)?
                 }
                 Entry::Fence(slot, epoch) => {
-                    let fence = self.fences.get_mut(slot.index())?;
+                    let fence = self.fences.entry(slot).or_default();
                     *fence = epoch.max(*fence);
                 }
                 Entry::Watermark(mark) => {
@@ -563,7 +552,7 @@ impl RecoveryState {
             .replaces
             .into_iter()
             .for_each(|freed| self.free(freed));
-        let max_seq = self.max_seq.get_mut(slot.index())?;
+        let max_seq = self.max_seq.entry(slot).or_default();
         *max_seq = seq.max(*max_seq);
         let record_key = Arc::new(RecordKey::from_bytes(record.record_key())?);
         self.records.push(ReplayedRecord {
@@ -639,11 +628,7 @@ impl RecoveryState {
             summaries: super::summaries::RunSummaries::default(),
             run_keys: self.run_keys.clone(),
             log_keys: self.log_keys.clone(),
-            fences: self
-                .fences
-                .iter()
-                .map(|fence| AtomicU64::new(fence.as_u64()))
-                .collect(),
+            fences: RwLock::new(self.fences.clone()),
             watermarks: RwLock::new(self.watermarks.clone()),
             unsynced_watermarks: Mutex::default(),
             queue: super::queue::Queue::default(),
@@ -652,7 +637,8 @@ impl RecoveryState {
             tasks: BackgroundTasks::default(),
             counters: super::stats::Counters::default(),
             usage: super::usage::UsageTracker::default(),
-            failpoints: options.failpoints.for_drive(identity.drive_index),
+            failpoints: options.failpoints.for_drive(identity.number),
+            has_parity: Arc::clone(&options.has_parity),
             position: AtomicU64::new(end.next_batch - 1),
             predecessor_position: AtomicU64::new(0),
             peers: Mutex::new(*self.watermarks.peers()),

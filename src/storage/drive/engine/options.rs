@@ -1,7 +1,7 @@
 //! Configuration of a local drive.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
 use super::entry::RebuildState;
@@ -143,6 +143,9 @@ pub struct Options {
     pub expected_position: u64,
     /// What to do about damage that no other drive can repair.
     pub on_damage: DamagePolicy,
+    /// Whether the layout has gained parity. A standalone drive then discards unrepairable metadata
+    /// and awaits a rebuild, like any other. May change while the drive is open.
+    pub has_parity: Arc<AtomicBool>,
     /// The directory for the index runs and the metadata KV. Opening moves them there, except from
     /// a standalone or read-only drive. The drive cannot be opened without it afterwards.
     pub metadata_dir: Option<MetadataDir>,
@@ -161,6 +164,7 @@ impl Options {
             initial_state: RebuildState::InSync,
             expected_position: 0,
             on_damage: DamagePolicy::Refuse,
+            has_parity: Arc::default(),
             metadata_dir: None,
             failpoints: Failpoints::default(),
             progress: Arc::default(),

@@ -60,11 +60,7 @@ impl Committer {
 
     /// Rejects a lower fence, and adds a higher one to the batch (commit rule 2, fencing).
     pub(super) fn raise_fence(&mut self, fence: Fence, space: LogSpace) -> Result<(), Error> {
-        let Some(stored) = self.fences.get_mut(fence.slot.index()) else {
-            return Err(Error::Corrupt(
-                "invalid request: slot number is out of range",
-            ));
-        };
+        let stored = self.fences.entry(fence.slot).or_default();
         if fence.epoch < *stored {
             return Err(Error::Fenced { stored: *stored });
         }
@@ -113,9 +109,8 @@ impl Committer {
         } else if replaces.is_some() {
             return Ok(());
         }
-        if let Some(max_seq) = self.max_seq.get_mut(fence.slot.index()) {
-            *max_seq = seq.max(*max_seq);
-        }
+        let max_seq = self.max_seq.entry(fence.slot).or_default();
+        *max_seq = seq.max(*max_seq);
         // The first record of a version supersedes nothing, however many versions the key has.
         let is_first = record.header.version == VersionId::Versioned(seq);
         let may_supersede =
@@ -152,9 +147,7 @@ impl Committer {
 
     /// Returns whether `seq` is higher than all that the slot has received.
     pub(super) fn is_newest(&self, slot: Slot, seq: SequenceNumber) -> bool {
-        self.max_seq
-            .get(slot.index())
-            .is_some_and(|max_seq| seq > *max_seq)
+        seq > self.max_seq.get(&slot).copied().unwrap_or_default()
     }
 
     fn location(&self, written: RecordExtent) -> LogLocation {

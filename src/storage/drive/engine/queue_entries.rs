@@ -99,8 +99,8 @@ impl EngineState {
         for (id, is_committed) in &mut page.entries {
             *is_committed = watermarks.covers(id.change.slot, id.change.seq);
         }
-        // A later leaseholder may have moved entries to another pool during the read. Its fence
-        // becomes visible with that batch, which the lock waits for.
+        // A later leaseholder may have moved entries to another namespace during the read. Its
+        // fence becomes visible with that batch, which the lock waits for.
         drop(watermarks);
         drop(self.batch_lock.lock());
         let fenced = scan.fences.iter();

@@ -1,9 +1,9 @@
 //! State shared by the threads of a drive.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::os::unix::fs::FileExt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use parking_lot::{Condvar, Mutex, RwLock};
 use types::{DataId, DriveId, Epoch, SequenceNumber, Slot};
@@ -56,7 +56,7 @@ pub(super) struct EngineState {
     /// Encryption keys for the log.
     pub(super) log_keys: LogKeys,
     /// The durable fences, by slot.
-    pub(super) fences: Vec<AtomicU64>,
+    pub(super) fences: RwLock<BTreeMap<Slot, Epoch>>,
     /// All commit watermarks received, including those that are not durable yet.
     pub(super) watermarks: RwLock<Watermarks>,
     /// Watermarks waiting for the next batch.
@@ -75,6 +75,8 @@ pub(super) struct EngineState {
     pub(super) usage: UsageTracker,
     /// Crash test failpoints.
     pub(super) failpoints: Failpoints,
+    /// See [`crate::Options::has_parity`].
+    pub(super) has_parity: Arc<AtomicBool>,
     /// The number of the last durable batch.
     pub(super) position: AtomicU64,
     /// The log position reached by the drives that this one replaced. New batches get higher
@@ -276,9 +278,14 @@ pub(super) enum ReadExtent {
 }
 
 impl EngineState {
-    /// Whether this is the only drive of its erasure set, and so keeps its own redundancy.
+    /// Whether damaged index blocks stay until an operator discards them.
+    pub(super) fn keeps_damage(&self) -> bool {
+        self.is_standalone() && !self.has_parity.load(Ordering::Relaxed)
+    }
+
+    /// Whether this drive keeps its metadata redundantly.
     pub(super) fn is_standalone(&self) -> bool {
-        self.root.drive_format().is_standalone()
+        self.root.drive_format().standalone
     }
 
     /// Wakes the compactor if a run has to be rewritten to have two intact copies.
@@ -323,8 +330,7 @@ impl EngineState {
 
     /// Returns the durable fence of a slot.
     pub(super) fn fence(&self, slot: Slot) -> Epoch {
-        let fence = self.fences.get(slot.index());
-        Epoch::from_u64(fence.map_or(u64::MAX, |fence| fence.load(Ordering::Acquire)))
+        self.fences.read().get(&slot).copied().unwrap_or_default()
     }
 
     /// Reads a record entry, reconstructing it from parity on a standalone drive if necessary.

@@ -5,8 +5,6 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use types::Geometry;
-
 use super::batch::ALIGN;
 use super::tests::{formatted_dir, identity, put, runtime, sequences, test_key};
 use super::{DamagePolicy, LocalDrive, Options, verifier};
@@ -20,8 +18,7 @@ const SIZES: [usize; 3] = [10, 9_000, 5_000];
 
 fn standalone() -> TempDir {
     let dir = TempDir::new();
-    let geometry = Geometry::new(1, 0).unwrap();
-    format(dir.path(), &identity(), geometry, &secret(), Some(b"share")).unwrap();
+    format(dir.path(), &identity(), true, &secret(), Some(b"share")).unwrap();
     dir
 }
 
@@ -186,4 +183,20 @@ fn damage_to_both_copies_is_listed_and_discarded_only_on_request() {
         open_with(path, DamagePolicy::Discard).unwrap().status(),
         Status::Rebuilding
     );
+}
+
+#[test]
+fn open_drive_discards_a_lost_block_and_stops_voting_once_the_layout_has_parity() {
+    let dir = standalone();
+    fill(dir.path()).close();
+    let options = Options::new(secret());
+    let drive = LocalDrive::open(dir.path(), &identity(), &options).unwrap();
+    options
+        .has_parity
+        .store(true, std::sync::atomic::Ordering::Relaxed);
+    run_files(dir.path())
+        .iter()
+        .for_each(|run| zero_block(run, 0));
+    drive.request_verification();
+    wait_until(|| drive.status() == Status::Rebuilding);
 }

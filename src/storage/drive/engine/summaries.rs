@@ -209,7 +209,7 @@ fn encode(meta: &RunMeta, summary: &Summary) -> Bytes {
         bytes.extend_from_slice(key);
     }
     for (slot, mark) in summary.marks.iter() {
-        bytes.extend_from_slice(&slot.number().to_le_bytes());
+        bytes.extend_from_slice(&slot.to_stored().to_le_bytes());
         bytes.extend_from_slice(&mark.to_bytes());
     }
     bytes.into()
@@ -226,8 +226,8 @@ fn decode(meta: &RunMeta, bytes: &[u8]) -> Option<Summary> {
     }
     let decode_mark = |bytes| {
         let mut fields = FieldReader(bytes);
-        let slot = fields.u16().filter(|slot| *slot < Slot::COUNT)?;
-        Some((Slot::new(slot), SequenceNumber::from_bytes(fields.array()?)))
+        let slot = Slot::from_stored(fields.u16()?);
+        Some((slot, SequenceNumber::from_bytes(fields.array()?)))
     };
     let marks = fields.0.chunks(2 + 16).map(decode_mark);
     let marks = marks.collect::<Option<_>>()?;

@@ -16,6 +16,7 @@ use crate::api::{
 use crate::encryption::tests::secret;
 use crate::files::TempDir;
 use crate::heal_watermarks::HealWatermarks;
+use crate::namespaced::Namespaced;
 
 /// The number of entries that a page may omit. Counting pages thus counts the entries read.
 const OMITTED_PER_PAGE: usize = 100;
@@ -42,7 +43,7 @@ fn marks_at(sequence: u64) -> HealWatermarks {
 }
 
 /// Writes inline objects with the sequences up to `count`.
-fn put_inline(drive: &LocalDrive, count: u64) {
+fn put_inline(drive: &impl Drive, count: u64) {
     runtime().block_on(async {
         for batch in (1..=count).collect::<Vec<_>>().chunks(500) {
             let write =
@@ -94,7 +95,7 @@ fn summarized_dir() -> TempDir {
 }
 
 /// Returns the records above `sequence`, and the number of pages.
-fn scan_above(drive: &LocalDrive, sequence: u64) -> (Vec<ScanRecord>, usize) {
+fn scan_above(drive: &impl Drive, sequence: u64) -> (Vec<ScanRecord>, usize) {
     let mut records = Vec::new();
     let mut pages = 0;
     let mut next = Some(Vec::new());
@@ -218,4 +219,21 @@ fn drive_reports_no_watermarks_while_rebuilding_or_without_its_files() {
     let drive = open(dir.path());
     assert_eq!(sample(&drive), (HealWatermarks::default(), true));
     assert_eq!(sample(&drive), (HealWatermarks::default(), false));
+}
+
+#[test]
+fn summary_covers_each_namespace_separately() {
+    let dir = formatted_dir();
+    let view = |drive: &Arc<LocalDrive>, namespace| {
+        Namespaced::new(Arc::<LocalDrive>::clone(drive), namespace)
+    };
+    let drive = Arc::new(open(dir.path()));
+    put_inline(&view(&drive, 1), 500);
+    put_inline(&view(&drive, 0), MIN_ENTRIES);
+    flush(&drive);
+    drive.close();
+    drop(drive);
+    let drive = Arc::new(open(dir.path()));
+    assert_eq!(scan_above(&view(&drive, 1), 500), (Vec::new(), 1));
+    assert_eq!(scan_above(&view(&drive, 1), 499).0.len(), 1);
 }

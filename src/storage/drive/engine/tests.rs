@@ -21,6 +21,7 @@ use crate::encryption::tests::secret;
 use crate::files::{TempDir, format};
 use crate::queue_entry::{ChangeId, QueueEntry, QueueEntryId, QueueRead, QueueScan, QueueWrite};
 use crate::record_key::RecordKey;
+use crate::suite::namespaces::namespaces_are_isolated_across_restarts;
 use crate::suite::{DriveFactory, run_conformance_suite};
 
 pub(super) const SLOT: u16 = 3;
@@ -29,17 +30,14 @@ pub(super) fn identity() -> Identity {
     Identity {
         deployment: DeploymentId::from_bytes([1; 16]),
         drive: DriveId::from_bytes([2; 16]),
-        pool: 0,
-        set: 0,
-        drive_index: 0,
+        number: 0,
     }
 }
 
 /// Creates a temporary directory and formats it.
 pub(super) fn formatted_dir() -> TempDir {
     let dir = TempDir::new();
-    let geometry = Geometry::new(2, 2).unwrap();
-    format(dir.path(), &identity(), geometry, &secret(), None).unwrap();
+    format(dir.path(), &identity(), false, &secret(), None).unwrap();
     dir
 }
 
@@ -239,6 +237,31 @@ impl DriveFactory for LocalDriveFactory {
 #[test]
 fn local_drive_passes_conformance_suite() {
     runtime().block_on(run_conformance_suite(&mut LocalDriveFactory(Vec::new())));
+}
+
+/// Flushes a drive before it is reopened, so that its state comes from the manifest and the runs.
+struct FlushingFactory(TempDir);
+
+impl DriveFactory for FlushingFactory {
+    async fn create(&mut self) -> Arc<dyn Drive> {
+        Arc::new(open_drive(self.0.path()))
+    }
+
+    async fn reopen(&mut self, drive: Arc<dyn Drive>) -> Arc<dyn Drive> {
+        drop(drive);
+        let replayed = open_drive(self.0.path());
+        replayed.probe_write().await.unwrap();
+        std::thread::spawn(move || replayed.close()).join().unwrap();
+        let flushed = open_drive(self.0.path());
+        assert!(flushed.stats().runs > 0);
+        Arc::new(flushed)
+    }
+}
+
+#[test]
+fn namespaces_are_isolated_across_flushes() {
+    let mut factory = FlushingFactory(formatted_dir());
+    runtime().block_on(namespaces_are_isolated_across_restarts(&mut factory));
 }
 
 #[test]

@@ -12,6 +12,7 @@ mod read;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -30,6 +31,9 @@ use super::tree::{SharedMemtable, Tree};
 use crate::api::Error;
 use crate::index::{MergeIter, ReadMode};
 
+/// The counters of a bucket are stored under `namespace * IDS_PER_NAMESPACE + bucket ID`, which
+/// equals the start of its record keys.
+const IDS_PER_NAMESPACE: u64 = 1 << 56;
 /// The reserved bucket ID whose counters hold, in `bytes`, what the drive stores for each slot.
 const ALL_BUCKETS: u64 = 0;
 /// The stamp takes the place of the sum of those counters.
@@ -61,7 +65,8 @@ pub(super) struct UsageTracker {
     state: Mutex<TrackerState>,
     /// The running full count, and the `invalidations` at its start. Locked before `state`.
     full_count: Mutex<Option<(FullCount, u64)>>,
-    mask_cache: Mutex<MaskCache>,
+    /// By namespace.
+    mask_caches: Mutex<BTreeMap<u16, MaskCache>>,
 }
 
 #[derive(Default)]

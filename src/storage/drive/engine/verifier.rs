@@ -62,6 +62,9 @@ pub(super) fn verify(checkpointer: &Checkpointer, max_segments: usize) -> Contro
     for run in runs {
         run.verify(&mut throttle)?;
         shared.schedule_run_repairs();
+        if run.is_damaged() {
+            shared.tasks.update(|tasks| tasks.compaction_due = true);
+        }
     }
     // By number: a segment cannot be recycled while it is referenced.
     let ids: Vec<u64> = shared

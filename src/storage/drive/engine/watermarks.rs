@@ -15,7 +15,7 @@ const POSITION_MASK: u64 = (1 << POSITION_BITS) - 1;
 /// The commit watermarks and floors of all slots, and the peers' log positions.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct Watermarks {
-    slots: BTreeMap<u16, SlotWatermarks>,
+    slots: BTreeMap<Slot, SlotWatermarks>,
     peers: [u64; MAX_PEERS],
 }
 
@@ -28,7 +28,7 @@ struct SlotWatermarks {
 impl Watermarks {
     /// Returns whether `seq` is marked committed in `slot`.
     pub(super) fn covers(&self, slot: Slot, seq: SequenceNumber) -> bool {
-        self.slots.get(&slot.number()).is_some_and(|marks| {
+        self.slots.get(&slot).is_some_and(|marks| {
             seq.epoch < marks.floor
                 || marks
                     .epochs
@@ -42,19 +42,16 @@ impl Watermarks {
         let slots = self.slots.iter();
         let slots = slots.filter(|(_, marks)| marks.floor > Epoch::default());
         slots
-            .map(|(number, marks)| {
+            .map(|(slot, marks)| {
                 let (_, complete) = marks.epochs.get(&marks.floor).copied().unwrap_or_default();
-                (
-                    Slot::new(*number),
-                    SequenceNumber::new(marks.floor, complete),
-                )
+                (*slot, SequenceNumber::new(marks.floor, complete))
             })
             .collect()
     }
 
     /// Applies a watermark. Returns `true` if the stored one advanced.
     pub(super) fn advance(&mut self, mark: &CommitWatermark) -> bool {
-        let slot = self.slots.entry(mark.slot.number()).or_default();
+        let slot = self.slots.entry(mark.slot).or_default();
         let (committed, complete) = slot.epochs.entry(mark.epoch).or_default();
         let advanced = mark.committed > *committed || mark.complete > *complete;
         *committed = mark.committed.max(*committed);
@@ -64,7 +61,7 @@ impl Watermarks {
 
     /// Applies a floor and drops the watermarks below it. Returns `true` if the floor advanced.
     pub(super) fn raise_floor(&mut self, slot: Slot, epoch: Epoch) -> bool {
-        let slot = self.slots.entry(slot.number()).or_default();
+        let slot = self.slots.entry(slot).or_default();
         if epoch <= slot.floor {
             return false;
         }
@@ -118,8 +115,7 @@ impl Watermarks {
             peer_positions: known_positions(&self.peers),
             ..WatermarkUpdate::default()
         };
-        for (number, marks) in &self.slots {
-            let slot = Slot::new(*number);
+        for (&slot, marks) in &self.slots {
             if marks.floor > Epoch::default() {
                 update.floors.push((slot, marks.floor));
             }

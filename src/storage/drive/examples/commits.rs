@@ -96,14 +96,11 @@ fn open(root: &Path, drive_index: u8) -> LocalDrive {
     let identity = Identity {
         deployment: DeploymentId::from_bytes([1; 16]),
         drive: DriveId::from_bytes([drive_index + 1; 16]),
-        pool: 0,
-        set: 0,
-        drive_index,
+        number: drive_index.into(),
     };
     let path = root.join(drive_index.to_string());
-    let geometry = Geometry::new(2, 2).expect("2+2 is a geometry");
     let secret = drive::Secret::new(&[7; 32]);
-    drive::format(&path, &identity, geometry, &secret, None).expect("an empty directory");
+    drive::format(&path, &identity, false, &secret, None).expect("an empty directory");
     LocalDrive::open(&path, &identity, &Options::new(secret)).expect("a drive")
 }
 

@@ -15,7 +15,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use drive::{Drive, Identity, LocalDrive, Options, RecordKey};
 use rustix::fs::OFlags;
-use types::{BucketId, DataId, DeploymentId, DriveId, Geometry, ObjectKey};
+use types::{BucketId, DataId, DeploymentId, DriveId, ObjectKey};
 
 /// One of the two data shards of a 1 MiB block, plus its hash.
 const FRAME_LEN: usize = (512 << 10) + 32;
@@ -165,13 +165,11 @@ fn open_drive(directory: &Path, drive_index: u8) -> Result<LocalDrive, BoxError>
     let identity = Identity {
         deployment: DeploymentId::from_bytes([1; 16]),
         drive: DriveId::from_bytes([drive_index; 16]),
-        pool: 0,
-        set: 0,
-        drive_index,
+        number: drive_index.into(),
     };
     let secret = drive::Secret::new(&[7; 32]);
     if !path.exists() {
-        drive::format(&path, &identity, Geometry::new(2, 2)?, &secret, None)?;
+        drive::format(&path, &identity, false, &secret, None)?;
     }
     Ok(LocalDrive::open(&path, &identity, &Options::new(secret))?)
 }

@@ -28,7 +28,7 @@ const CHECKSUM_LEN: usize = 32;
 pub enum BootstrapFile {
     /// The node's Paxos acceptor state for bootstrapping a deployment.
     AcceptorState,
-    /// The numbering of nodes and pools.
+    /// The numbering of nodes and drives.
     Registry,
     /// This drive's share of the cluster secret, which is needed to open the drives.
     SecretShare,
@@ -81,7 +81,7 @@ impl BootstrapFile {
     pub(super) fn set(self, root: &OwnedFd, bytes: Option<&[u8]>) -> Result<(), Errno> {
         let (name, temp_name) = self.names();
         let _lock = UpdateLock::acquire(root);
-        let is_standalone = || matches!(examine_root(root), Ok((PathState::Formatted(drive), _)) if drive.is_standalone());
+        let is_standalone = || matches!(examine_root(root), Ok((PathState::Formatted(drive), _)) if drive.standalone);
         match bytes {
             Some(bytes) if is_standalone() => self.write_copy(root, bytes)?,
             _ => fs_util::remove_file(root, &self.copy_name())?,

@@ -7,7 +7,6 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::{AtFlags, FlockOperation};
 use rustix::io::Errno;
-use types::Geometry;
 
 use super::bootstrap_file::BootstrapFile;
 use super::directories::make_directories;
@@ -66,7 +65,7 @@ pub enum FormatError {
 pub fn format(
     path: &Path,
     identity: &Identity,
-    geometry: Geometry,
+    standalone: bool,
     secret: &Secret,
     share: Option<&[u8]>,
 ) -> Result<DriveFormat, FormatError> {
@@ -83,7 +82,7 @@ pub fn format(
     lock(&root).map_err(|_| FormatError::InUse {
         path: path.to_owned(),
     })?;
-    let formatted = format_locked(path, &root, identity, geometry, secret, share);
+    let formatted = format_locked(path, &root, identity, standalone, secret, share);
     unlock(&root);
     let formatted = formatted?;
     sync_parent(path).map_err(io)?;
@@ -94,7 +93,7 @@ fn format_locked(
     path: &Path,
     root: &OwnedFd,
     identity: &Identity,
-    geometry: Geometry,
+    standalone: bool,
     secret: &Secret,
     share: Option<&[u8]>,
 ) -> Result<DriveFormat, FormatError> {
@@ -123,7 +122,7 @@ fn format_locked(
     }
     let formatted = DriveFormat {
         identity: identity.clone(),
-        geometry,
+        standalone,
         mounted,
         key_check: secret.key_check_value(identity),
         level: FormatLevel::BASELINE,

@@ -19,7 +19,7 @@ pub fn shard_header(input: &[u8]) -> Option<()> {
 pub fn drive_identity(input: &[u8]) -> Option<()> {
     let checksum = blake3::Hash::from(blake3::derive_key("sarsen drive identity v1", input));
     let end = format!(",\n  \"checksum\": \"{checksum}\"\n}}\n");
-    let formatted = DriveFormat::parse(&[input, end.as_bytes()].concat()).ok()?;
-    assert!(usize::from(formatted.identity.drive_index) < formatted.geometry.drives());
-    Some(())
+    DriveFormat::parse(&[input, end.as_bytes()].concat())
+        .ok()
+        .map(drop)
 }

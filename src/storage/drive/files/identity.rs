@@ -1,7 +1,7 @@
 //! `sarsen.json`, the checksummed identity file of a drive.
 
 use serde::{Deserialize, Serialize};
-use types::{DeploymentId, DriveId, Geometry};
+use types::{DeploymentId, DriveId};
 
 use super::inspect::PathState::{self, Damaged};
 use super::metadata_dir::MetadataLink;
@@ -18,7 +18,7 @@ pub(super) const MAX_LEN: usize = 4096;
 pub(super) const DAMAGED_REASON: &str = "sarsen.json is damaged";
 
 /// The version of the directory layout.
-const FORMAT: u32 = 2;
+const FORMAT: u32 = 3;
 const CHECKSUM_CONTEXT: &str = "sarsen drive identity v1";
 const CHECKSUM_FIELD: &str = ",\n  \"checksum\": \"";
 const END: &str = "\"\n}\n";
@@ -26,10 +26,11 @@ const END: &str = "\"\n}\n";
 /// The contents of a drive's `sarsen.json`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DriveFormat {
-    /// The drive's identity and position.
+    /// The drive's identity.
     pub identity: Identity,
-    /// The set's default erasure code at format time, which also gives the set size.
-    pub geometry: Geometry,
+    /// Whether it was formatted for a layout of width 1, where no other drive can heal it. It then
+    /// keeps its metadata redundantly (decision 0034), even after the layout has been widened.
+    pub standalone: bool,
     /// Whether the directory was a mount point at format time. If so it must remain one, because
     /// without the mount the path leads to another disk.
     pub mounted: bool,
@@ -49,11 +50,8 @@ struct IdentityJson {
     level: FormatLevel,
     deployment: String,
     drive: String,
-    pool: u16,
-    set: u16,
-    index: u8,
-    data: u8,
-    parity: u8,
+    number: u16,
+    standalone: bool,
     mounted: bool,
     check: String,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -78,12 +76,6 @@ struct VersionOnly {
 }
 
 impl DriveFormat {
-    /// Whether this is the only drive of its erasure set. No other drive can heal it, so it keeps
-    /// its metadata redundantly (decision 0034).
-    pub fn is_standalone(&self) -> bool {
-        self.geometry.drives() == 1
-    }
-
     /// Returns whether the drive is encrypted with `secret`.
     pub fn is_encrypted_with(&self, secret: &Secret) -> bool {
         self.key_check == secret.key_check_value(&self.identity)
@@ -102,11 +94,8 @@ impl DriveFormat {
             level: self.level,
             deployment: self.identity.deployment.to_string(),
             drive: self.identity.drive.to_string(),
-            pool: self.identity.pool,
-            set: self.identity.set,
-            index: self.identity.drive_index,
-            data: self.geometry.data() as u8,
-            parity: self.geometry.parity() as u8,
+            number: self.identity.number,
+            standalone: self.standalone,
             mounted: self.mounted,
             check: format!("{:032x}", u128::from_be_bytes(self.key_check)),
             metadata: self.metadata.as_ref().map(|link| MetadataJson {
@@ -145,17 +134,14 @@ impl DriveFormat {
         }
         let level = version
             .level
-            .filter(|level| *level >= FormatLevel::BASELINE)
+            .filter(|level| version.format == FORMAT && *level >= FormatLevel::BASELINE)
             .ok_or(PathState::TooOld)?;
         TooNew::check(level, SUPPORTED_LEVEL).map_err(too_new)?;
-        Self::parse_supported(text, &json, version.format).map_err(Damaged)
+        Self::parse_supported(text, &json).map_err(Damaged)
     }
 
     /// Parses `json`, which is the file `text` without its checksum.
-    fn parse_supported(text: &str, json: &str, format: u32) -> Result<Self, &'static str> {
-        if format != FORMAT {
-            return Err("sarsen.json has an unsupported format version");
-        }
+    fn parse_supported(text: &str, json: &str) -> Result<Self, &'static str> {
         let document = serde_json::from_str(json).map_err(|_| "sarsen.json has invalid fields")?;
         let formatted = Self::from_document(&document).ok_or("sarsen.json has invalid values")?;
         // Require the canonical form, so that different parsers cannot disagree about a file.
@@ -166,13 +152,10 @@ impl DriveFormat {
     }
 
     fn from_document(document: &IdentityJson) -> Option<Self> {
-        let geometry = Geometry::new(document.data, document.parity).ok()?;
         let identity = Identity {
             deployment: DeploymentId::parse(&document.deployment).ok()?,
             drive: DriveId::parse(&document.drive).ok()?,
-            pool: document.pool,
-            set: document.set,
-            drive_index: document.index,
+            number: document.number,
         };
         let check = u128::from_str_radix(&document.check, 16).ok()?;
         let metadata = match &document.metadata {
@@ -183,9 +166,9 @@ impl DriveFormat {
             })),
             None => None,
         };
-        (usize::from(identity.drive_index) < geometry.drives()).then_some(Self {
+        Some(Self {
             identity,
-            geometry,
+            standalone: document.standalone,
             mounted: document.mounted,
             key_check: check.to_be_bytes(),
             level: document.level,
@@ -214,14 +197,12 @@ pub(super) mod tests {
         let identity = Identity {
             deployment: DeploymentId::from_bytes([0xde; 16]),
             drive: DriveId::from_bytes([0xd1; 16]),
-            pool: 0,
-            set: 1,
-            drive_index: 3,
+            number: 3,
         };
         DriveFormat {
             key_check: secret().key_check_value(&identity),
             identity,
-            geometry: Geometry::new(2, 2).unwrap(),
+            standalone: false,
             mounted: false,
             level: FormatLevel::BASELINE,
             metadata: None,
@@ -230,7 +211,7 @@ pub(super) mod tests {
 
     /// Formats a directory with the identity of [`sample`].
     pub(in crate::files) fn format_at(path: &Path) -> Result<DriveFormat, FormatError> {
-        format(path, &sample().identity, sample().geometry, &secret(), None)
+        format(path, &sample().identity, false, &secret(), None)
     }
 
     #[test]
@@ -260,6 +241,7 @@ pub(super) mod tests {
         for text in [
             include_str!("fixtures/too-old-1.json"),
             include_str!("fixtures/too-old-2.json"),
+            include_str!("fixtures/too-old-3.json"),
             &DriveFormat { level, ..sample() }.render(),
         ] {
             let dir = crate::files::temp_dir::TempDir::new();
@@ -304,48 +286,29 @@ pub(super) mod tests {
         );
         let cases = [
             (
-                "\"format\": 2",
-                "\"format\": 1",
-                "sarsen.json has an unsupported format version",
-            ),
-            (
-                "\"format\": 2",
-                "\"format\": 0",
-                "sarsen.json has an unsupported format version",
-            ),
-            (
                 "\"format\"",
                 "\"fermat\"",
                 "sarsen.json has no format version",
             ),
-            (
-                "\"index\": 3",
-                "\"index\": 4",
-                "sarsen.json has invalid values",
-            ),
-            (
-                "\"data\": 2",
-                "\"data\": 0",
-                "sarsen.json has invalid values",
-            ),
+            ("d1d1d1d1-", "x1d1d1d1-", "sarsen.json has invalid values"),
             (
                 "dededede-",
                 "DEDEDEDE-",
                 "sarsen.json is not in canonical form",
             ),
             (
-                "\"set\": 1",
-                "\"set\":  1",
+                "\"number\": 3",
+                "\"number\":  3",
                 "sarsen.json is not in canonical form",
             ),
             (
-                "\"set\": 1",
-                "\"set\": 1,\n  \"extra\": 1",
+                "\"number\": 3",
+                "\"number\": 3,\n  \"extra\": 1",
                 "sarsen.json has invalid fields",
             ),
             (
-                "\"set\": 1",
-                "\"set\": -1",
+                "\"number\": 3",
+                "\"number\": -3",
                 "sarsen.json has invalid fields",
             ),
         ];
@@ -355,9 +318,9 @@ pub(super) mod tests {
                 Err(Damaged(reason))
             );
         }
-        for newer in ["3", "2,\n  \"level\": 200"] {
+        for newer in ["4", "3,\n  \"level\": 200"] {
             let fields = format!("\"format\": {newer},\n  \"extra\": 1");
-            let text = with_checksum(&body.replace("\"format\": 2,\n  \"level\": 9", &fields));
+            let text = with_checksum(&body.replace("\"format\": 3,\n  \"level\": 9", &fields));
             let parsed = DriveFormat::parse(text.as_bytes());
             assert!(matches!(parsed, Err(PathState::TooNew(..))), "{parsed:?}");
         }

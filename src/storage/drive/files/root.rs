@@ -120,7 +120,7 @@ impl DriveRoot {
         self.check_attached()?;
         self.store_identity(self.level(), None)
             .map_err(from_errno)?;
-        if self.formatted.is_standalone() {
+        if self.formatted.standalone {
             BootstrapFile::repair_all(&self.handles.root, |file| self.record_repair(file));
         }
         Ok(())
@@ -309,18 +309,7 @@ fn describe_mismatch(found: &Identity, expected: &Identity) -> Option<String> {
             found.drive, expected.drive
         ));
     }
-    (found != expected).then(|| {
-        let Identity {
-            pool,
-            set,
-            drive_index,
-            ..
-        } = found;
-        format!(
-            "drive {} belongs to pool {pool}, set {set}, index {drive_index}",
-            found.drive
-        )
-    })
+    (found != expected).then(|| format!("drive {} has the number {}", found.drive, found.number))
 }
 
 #[cfg(test)]
@@ -370,10 +359,10 @@ mod tests {
                 .ends_with("instead of 01010101-0101-0101-0101-010101010101")
         );
         let other = Identity {
-            drive_index: 0,
+            number: 0,
             ..expected.clone()
         };
-        assert!(open_error(dir.path(), &other).ends_with("belongs to pool 0, set 1, index 3"));
+        assert!(open_error(dir.path(), &other).ends_with("has the number 3"));
         let empty = TempDir::new();
         assert_eq!(open_error(empty.path(), &expected), "offline: D: empty");
         assert_eq!(

@@ -326,14 +326,7 @@ fn file_with_wrong_drive_or_data_id_is_corrupt() {
     let mut identity = sample().identity;
     identity.drive = types::DriveId::from_bytes([0xee; 16]);
     let foreign = TempDir::new();
-    format(
-        foreign.path(),
-        &identity,
-        sample().geometry,
-        &secret(),
-        None,
-    )
-    .unwrap();
+    format(foreign.path(), &identity, false, &secret(), None).unwrap();
     let root = DriveRoot::open(foreign.path(), &identity).unwrap();
     let foreign_files = ShardFiles::open(&root, &keys(1, 2)).unwrap();
     let foreign_path = foreign.path().join(format!("shards/03/{}.1", data(3)));

@@ -21,9 +21,7 @@ fn new_drive(seed: u64) -> MemoryDrive {
     let identity = Identity {
         deployment: DeploymentId::from_bytes([1; 16]),
         drive: DriveId::from_bytes([2; 16]),
-        pool: 0,
-        set: 0,
-        drive_index: 3,
+        number: 3,
     };
     MemoryDrive::new(identity, seed)
 }

@@ -25,14 +25,12 @@ pub(super) fn identity() -> Identity {
     Identity {
         deployment: DeploymentId::from_bytes([1; 16]),
         drive: DriveId::from_bytes([2; 16]),
-        pool: 0,
-        set: 0,
-        drive_index: 0,
+        number: 0,
     }
 }
 
 pub(super) fn bucket() -> BucketId {
-    BucketId::from_u64(0x0102_2f03_0405_2f06)
+    BucketId::from_u64(0x0002_2f03_0405_2f06)
 }
 
 pub(super) fn object_key(text: &str) -> ObjectKey {
@@ -294,7 +292,7 @@ impl Harness {
             slot: Slot::new(BARRIER_SLOT),
             epoch: Epoch::new(1, EPOCH),
         };
-        let other_bucket = BucketId::from_u64(u64::MAX);
+        let other_bucket = BucketId::from_u64(BucketId::RANGE.end - 1);
         let record_key = Arc::new(RecordKey::object(other_bucket, &object_key("barrier")));
         let builder = RecordBuilder::new(sequence).null();
         let committed = self.commit_with_fence(fence, &record_key, &builder).await;

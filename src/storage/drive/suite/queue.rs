@@ -7,7 +7,7 @@ use super::fixture::{EPOCH, Harness, RecordBuilder, SLOT, fence, object, seq_at}
 use crate::api::{Commit, Drive, Error, Fence, VersionSelector};
 use crate::queue_entry::{ChangeId, QueueEntry, QueueEntryId, QueueRead, QueueScan, QueueWrite};
 
-fn entry(slot: u16, sequence: u64, target: u64) -> QueueEntry {
+pub(super) fn entry(slot: u16, sequence: u64, target: u64) -> QueueEntry {
     let change = ChangeId {
         slot: Slot::new(slot),
         key_hash: 5,
@@ -23,7 +23,7 @@ fn entry(slot: u16, sequence: u64, target: u64) -> QueueEntry {
 }
 
 /// Scans slots under the fence of an epoch, with two IDs per page. Also returns the fenced slots.
-async fn scan(
+pub(super) async fn scan(
     drive: &dyn Drive,
     slots: &[u16],
     epoch: u64,
@@ -50,7 +50,11 @@ async fn scan(
     }
 }
 
-async fn read(drive: &dyn Drive, entry: &QueueEntry, target: Option<u64>) -> Vec<QueueEntry> {
+pub(super) async fn read(
+    drive: &dyn Drive,
+    entry: &QueueEntry,
+    target: Option<u64>,
+) -> Vec<QueueEntry> {
     let changes = vec![entry.id.change];
     let entries = drive.read_queue(QueueRead {
         changes,

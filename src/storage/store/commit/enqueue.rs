@@ -44,7 +44,7 @@ pub(crate) struct ChangeSource<'a> {
 
 /// Where the queue entries of a commit come from.
 ///
-/// They are never derived from the record: the tombstone of a pool move, for example, must not
+/// They are never derived from the record: the tombstone of a namespace move, for example, must not
 /// delete the object's replica.
 #[derive(Clone, Copy)]
 pub(crate) enum EntrySource<'a> {
@@ -113,7 +113,7 @@ impl CommitEntries {
             state.insert(lease.epoch, id, Some(body));
             for seq in replaced {
                 id.change.seq = *seq;
-                state.remove_later(set.number, id);
+                state.remove_later(set.id, id);
             }
         }
         for (target, _) in &self.dropped {
@@ -271,7 +271,7 @@ impl ErasureSet {
         // to outlast this lease.
         let undelivered = found
             .iter()
-            .filter(|(id, _)| !state.is_being_removed(self.number, id));
+            .filter(|(id, _)| !state.is_being_removed(self.id, id));
         Ok(undelivered.map(|(_, entry)| entry.clone()).collect())
     }
 }

@@ -3,7 +3,7 @@
 //! Drives can fail during a commit, or before an acknowledged record is marked committed. The
 //! remaining drives may then have enough shards to read the version but be too few to commit it. A
 //! completed record gets a new sequence number anyway (decision 0002), so it can also get a
-//! geometry that suits the remaining drives (decision 0006) or another pool (decision 0010).
+//! geometry that suits the remaining drives (decision 0006) or another namespace (decision 0010).
 
 use std::sync::Arc;
 

@@ -22,7 +22,7 @@ use crate::error::Error;
 use crate::heal::forward::heal_tracked;
 use crate::list::union_scan::{KeyReplicas, UnionScan};
 use crate::protocol::heal::{HealDepth, KeyHealReport};
-use crate::set::pool::PoolPart;
+use crate::set::namespace::Partition;
 
 /// The most keys that one step compares or heals.
 const STEP_KEYS_MAX: usize = 4096;
@@ -199,7 +199,7 @@ struct BatchReader {
 
 /// A pass over a range of keys.
 pub(super) struct KeyPass {
-    part: PoolPart,
+    part: Partition,
     kind: PassKind,
     position: PassPosition,
     /// The exclusive end of the pass.
@@ -214,7 +214,7 @@ pub(super) struct KeyPass {
 
 impl KeyPass {
     /// Creates a pass from `position` to the end of the index.
-    pub(super) fn new(part: PoolPart, kind: PassKind, position: PassPosition) -> Self {
+    pub(super) fn new(part: Partition, kind: PassKind, position: PassPosition) -> Self {
         Self {
             part,
             kind,
@@ -258,7 +258,7 @@ impl KeyPass {
         // A resumed batch ends where it did before, because its position says nothing of later keys.
         let resumed_end = self.position.batch.as_ref().map(|batch| batch.end.clone());
         let limit = resumed_end.clone().or_else(|| self.end.clone());
-        let memory = self.part.pool.services.upload_pool.capacity() / BATCH_MEMORY_DIVISOR;
+        let memory = self.part.namespace.services.upload_pool.capacity() / BATCH_MEMORY_DIVISOR;
         for _ in 0..STEP_KEYS_MAX {
             let Some(replicas) = reader.union.next().await else {
                 return self.finish_batch(reader, None, true);
@@ -280,7 +280,7 @@ impl KeyPass {
     }
 
     fn start_batch(&self) -> BatchReader {
-        let table = self.part.pool.rows.table();
+        let table = self.part.namespace.rows.table();
         // A position refers to one drive, even if another node continues the batch.
         let resumed = self.position.batch.as_ref().map(|batch| batch.source);
         let sources = table.holders().filter(|holder| {
@@ -298,7 +298,7 @@ impl KeyPass {
             )
         });
         let source = source.map_or_else(
-            || self.part.pool.member(0),
+            || self.part.namespace.member(0),
             |holder| Arc::clone(&holder.member),
         );
         BatchReader {
@@ -315,7 +315,7 @@ impl KeyPass {
 
     /// Returns the voting positions of each slot.
     fn voters(&self) -> Vec<DriveMask> {
-        let table = self.part.pool.rows.table();
+        let table = self.part.namespace.rows.table();
         let by_row = Vec::from_iter(table.rows.iter().map(|(row, _)| row.voters()));
         self.part
             .slots
@@ -427,7 +427,7 @@ impl KeyPass {
     /// the end of the step.
     async fn heal_pending(&mut self) -> Vec<(PendingKey, Result<KeyHealReport, Error>)> {
         let deadline = Instant::now() + STEP_TIME;
-        let pool = &self.part.pool;
+        let namespace = &self.part.namespace;
         let depth = if self.kind == PassKind::Scrub {
             HealDepth::Shards
         } else {
@@ -445,7 +445,7 @@ impl KeyPass {
             {
                 weight += key.weight;
                 running.push(async move {
-                    let set = pool.set(key.slot);
+                    let set = namespace.set(key.slot);
                     let report = heal_tracked(&set, &key.record_key, key.slot, depth).await;
                     (key, report)
                 });

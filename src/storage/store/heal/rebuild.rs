@@ -1,4 +1,4 @@
-//! The rebuild of this node's positions in one pool (commit rule 10, drive admission).
+//! The rebuild of this node's positions in one namespace (commit rule 10, drive admission).
 //!
 //! A position is complete once all of the following has happened under one membership index:
 //!
@@ -32,7 +32,7 @@ use crate::protocol::messages::{ForwardedRequest, ForwardedResponse};
 use crate::queue::DurableQueue;
 use crate::set::fences::{FENCE_CONCURRENCY, raise_fence_on, raise_fences};
 use crate::set::leaseholder::Lease;
-use crate::set::pool::Pool;
+use crate::set::namespace::Namespace;
 use crate::set::rebuilt::RebuiltPosition;
 
 /// The most failed keys that are retried one by one. Further ones are found by comparing again.
@@ -51,7 +51,7 @@ pub enum RebuildStep {
 
 /// An incremental rebuild.
 pub struct Rebuild {
-    pool: Arc<Pool>,
+    namespace: Arc<Namespace>,
     queue: Arc<DurableQueue>,
     /// The slots that are not complete yet.
     slots: BTreeMap<Slot, SlotRebuild>,
@@ -112,7 +112,7 @@ impl Remainder {
 impl Rebuild {
     /// Creates the rebuild of this node's positions that need one now.
     pub(crate) fn new(
-        pool: &Arc<Pool>,
+        namespace: &Arc<Namespace>,
         queue: &Arc<DurableQueue>,
         position: Option<&[u8]>,
     ) -> Self {
@@ -120,8 +120,8 @@ impl Rebuild {
         let range = position.visited();
         let mut slots = BTreeMap::<Slot, SlotRebuild>::new();
         let mut kind = PassKind::Rebuild;
-        for target in pool.rebuild_status().1 {
-            if pool.rows.row(target.slot).state(target.position) == PositionState::Rebuilding {
+        for target in namespace.rebuild_status().1 {
+            if namespace.rows.row(target.slot).state(target.position) == PositionState::Rebuilding {
                 kind = PassKind::RebuildFindingLosses;
             }
             let slot = slots.entry(target.slot).or_default();
@@ -132,9 +132,13 @@ impl Rebuild {
             slot.targets.push(target);
         }
         Self {
-            pool: Arc::clone(pool),
+            namespace: Arc::clone(namespace),
             queue: Arc::clone(queue),
-            pass: KeyPass::new(pool.part(slots.keys().copied().collect()), kind, position),
+            pass: KeyPass::new(
+                namespace.part(slots.keys().copied().collect()),
+                kind,
+                position,
+            ),
             slots,
             remainder: Remainder {
                 keys: Vec::new(),
@@ -164,7 +168,7 @@ impl Rebuild {
                 .flat_map(|slot| &slot.targets);
             targets.any(|target| target.position == current.position && target.applies_to(current))
         };
-        !self.pool.rebuild_status().1.iter().all(is_known)
+        !self.namespace.rebuild_status().1.iter().all(is_known)
     }
 
     /// Reads a part of the index, heals some keys, or ends a round.
@@ -177,7 +181,7 @@ impl Rebuild {
                 PassStep::Reading => {}
                 PassStep::BatchRead(batch) => {
                     self.stats.keys += batch.healthy_keys;
-                    let quorum = self.pool.standard.read_quorum();
+                    let quorum = self.namespace.standard.read_quorum();
                     for (slot, state) in &mut self.slots {
                         let compared = batch
                             .slots
@@ -191,7 +195,8 @@ impl Rebuild {
                 PassStep::Healed(results) => {
                     for (key, report) in results {
                         self.stats.keys += 1;
-                        self.stats.add_result(&self.pool, &key.record_key, &report);
+                        self.stats
+                            .add_result(&self.namespace, &key.record_key, &report);
                         let Some(state) = self.slots.get_mut(&key.slot) else {
                             continue;
                         };
@@ -214,7 +219,7 @@ impl Rebuild {
     async fn raise_fences(&mut self) {
         let mut raises = Vec::new();
         for (slot, state) in &mut self.slots {
-            let set = self.pool.set(*slot);
+            let set = self.namespace.set(*slot);
             let fence = Fence {
                 slot: *slot,
                 epoch: state.membership,
@@ -256,9 +261,9 @@ impl Rebuild {
 
     /// Has all nodes repair the queue entries of their slots. A node that does not respond adds none.
     async fn collect_queue_coverage(&mut self) {
-        let request = ForwardedRequest::RepairQueue(self.pool.id.into()).to_proto();
-        let mut coverages = repair_queue(&self.pool, &self.queue).await;
-        for response in self.pool.services.transport.broadcast(request).await {
+        let request = ForwardedRequest::RepairQueue(self.namespace.id).to_proto();
+        let mut coverages = repair_queue(&self.namespace, &self.queue).await;
+        for response in self.namespace.services.transport.broadcast(request).await {
             let response = response.ok().map(decode_response);
             if let Some(Ok(ForwardedResponse::QueueCoverage(remote))) = response {
                 coverages.extend(remote);
@@ -276,10 +281,10 @@ impl Rebuild {
     /// Records the complete positions, and gives their drives the heal watermarks of the others.
     /// Without those, every node would next scan its slots in full.
     async fn publish(&mut self) {
-        let pool = &self.pool;
-        let watermarks = VoterWatermarks::fetch(pool).await;
+        let namespace = &self.namespace;
+        let watermarks = VoterWatermarks::fetch(namespace).await;
         let mut marks = BTreeMap::<u16, Vec<_>>::new();
-        for mut current in pool.rebuilding_positions() {
+        for mut current in namespace.rebuilding_positions() {
             let Some(state) = self.slots.get_mut(&current.slot) else {
                 continue;
             };
@@ -292,15 +297,16 @@ impl Rebuild {
             };
             if is_complete && state.targets.extract_if(.., is_current).count() > 0 {
                 let mark = watermarks
-                    .lowest(pool, current.slot)
+                    .lowest(namespace, current.slot)
                     .map(|mark| (current.slot, mark));
                 marks.entry(current.member.number).or_default().extend(mark);
                 current.has_unreadable = state.has_unreadable;
-                pool.rebuilt.lock().insert(current.key(), current);
+                namespace.rebuilt.lock().insert(current.key(), current);
             }
         }
         for (drive, marks) in marks {
-            pool.member(drive)
+            namespace
+                .member(drive)
                 .mark_committed(marks.into_iter().collect());
         }
     }
@@ -317,20 +323,23 @@ fn compared_drives(batch: &SlotReport, fenced: DriveMask, read_quorum: usize) ->
 
 /// Copies the pending queue entries of this process's slots to the drives that lack them. Returns
 /// the slots that each drive has afterwards.
-pub(crate) async fn repair_queue(pool: &Arc<Pool>, queue: &DurableQueue) -> Vec<DriveCoverage> {
+pub(crate) async fn repair_queue(
+    namespace: &Arc<Namespace>,
+    queue: &DurableQueue,
+) -> Vec<DriveCoverage> {
     // Read first, so that the fences of the leases are at least as high.
     let memberships = Vec::from_iter(
         SlotMask::all()
             .iter()
-            .map(|slot| pool.leaseholder.membership(slot)),
+            .map(|slot| namespace.leaseholder.membership(slot)),
     );
-    let raised = raise_fences(pool, pool.leaseholder.leases()).await;
+    let raised = raise_fences(namespace, namespace.leaseholder.leases()).await;
     let leases: Vec<Lease> = raised.iter().map(|(lease, _)| *lease).collect();
-    let report = queue.repair(pool, &leases).await;
+    let report = queue.repair(namespace, &leases).await;
     let mut covered = BTreeMap::<(usize, Epoch), SlotMask>::new();
     for (lease, fenced) in raised {
         let slot = lease.fence.slot;
-        if pool.leaseholder.lease(slot) == Ok(lease) {
+        if namespace.leaseholder.lease(slot) == Ok(lease) {
             for position in fenced.intersection(report.complete_drives(slot)).iter() {
                 covered
                     .entry((position, memberships[slot.index()]))
@@ -348,9 +357,9 @@ pub(crate) async fn repair_queue(pool: &Arc<Pool>, queue: &DurableQueue) -> Vec<
 }
 
 /// Returns this node's rebuilding drives of which a rebuild has completed every position.
-pub(crate) fn verified_drives(pool: &Pool) -> Vec<VerifiedDrive> {
-    let table = pool.rows.table();
-    let (rebuilt, _) = pool.rebuild_status();
+pub(crate) fn verified_drives(namespace: &Namespace) -> Vec<VerifiedDrive> {
+    let table = namespace.rows.table();
+    let (rebuilt, _) = namespace.rebuild_status();
     let drives = table
         .drives
         .iter()
@@ -369,7 +378,6 @@ pub(crate) fn verified_drives(pool: &Pool) -> Vec<VerifiedDrive> {
                 .max()
                 .unwrap_or_default();
             is_complete.then_some(VerifiedDrive {
-                pool: pool.id,
                 drive,
                 membership_epoch,
             })
@@ -379,7 +387,7 @@ pub(crate) fn verified_drives(pool: &Pool) -> Vec<VerifiedDrive> {
 
 /// Returns this node's positions whose rebuild is complete, each with whether its slot has a version
 /// that could not be read.
-pub(crate) fn verified_positions(pool: &Pool) -> Vec<(RowRef, bool)> {
+pub(crate) fn verified_positions(namespace: &Namespace) -> Vec<(RowRef, bool)> {
     let convert = |result: RebuiltPosition| {
         Some((
             RowRef {
@@ -390,7 +398,8 @@ pub(crate) fn verified_positions(pool: &Pool) -> Vec<(RowRef, bool)> {
             result.has_unreadable,
         ))
     };
-    pool.rebuild_status()
+    namespace
+        .rebuild_status()
         .0
         .into_iter()
         .filter_map(convert)

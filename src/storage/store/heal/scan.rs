@@ -22,13 +22,14 @@ use crate::heal::{HealMode, heal};
 use crate::list::union_scan::{
     DriveContent, KeyReplicas, UnionScan, join_position, split_position,
 };
+use crate::namespaces::Namespaces;
 use crate::protocol::heal::{HealDepth, KeyHealReport};
 use crate::queue::DurableQueue;
 use crate::record::location::locate_record;
 use crate::set::fences::raise_fences;
 use crate::set::file_check::FileSampler;
 use crate::set::leaseholder::Lease;
-use crate::set::pool::Pool;
+use crate::set::namespace::Namespace;
 
 /// The maximum number of keys compared in one step.
 const MAX_KEYS_PER_STEP: usize = 512;
@@ -72,13 +73,13 @@ impl ScanStats {
     /// Counts the result of healing a key, and logs a failure.
     pub(super) fn add_result(
         &mut self,
-        pool: &Pool,
+        namespace: &Namespace,
         record_key: &RecordKey,
         result: &Result<KeyHealReport, Error>,
     ) {
         self.examined += 1;
         let report = result.as_ref().inspect_err(|error| {
-            tracing::warn!(object = pool.object_name(record_key), %error, "failed to heal key");
+            tracing::warn!(object = namespace.object_name(record_key), %error, "failed to heal key");
         });
         self.unhealed += u64::from(!report.is_ok_and(|report| report.clean));
         self.failed += u64::from(report.is_err());
@@ -92,32 +93,31 @@ impl ScanStats {
     }
 }
 
-/// An incremental heal scan of all pools.
+/// An incremental heal scan of all namespaces.
 pub struct HealScan {
     deployment: DeploymentId,
-    pools: Vec<Arc<Pool>>,
+    namespaces: Vec<Arc<Namespace>>,
     /// Whether to omit the records that heal watermarks cover.
     changes_only: bool,
-    /// Whether the scope of any pool so far omitted records.
+    /// Whether the scope of any namespace so far omitted records.
     is_partial: bool,
-    /// The index of the current pool.
-    pool: usize,
-    progress: Option<PoolProgress>,
+    /// The index of the current namespace.
+    namespace: usize,
+    progress: Option<NamespaceProgress>,
     stats: ScanStats,
     keys_visited: u64,
     queue: Arc<DurableQueue>,
     /// Whether no key or drive has been skipped so far.
     gapless: bool,
-    /// The pools that must be scanned completely. The others cannot contain data.
-    required_pools: HashSet<usize>,
+    map: Arc<Namespaces>,
     start_key: Vec<u8>,
 }
 
 /// A record key and its slot.
 type ParsedKey = (Arc<RecordKey>, Slot);
 
-/// The state of the scan of one pool.
-struct PoolProgress {
+/// The state of the scan of one namespace.
+struct NamespaceProgress {
     scope: ScanScope,
     union: UnionScan,
     /// Keys to heal before the scan continues, although the scope may omit them.
@@ -138,21 +138,22 @@ struct PoolProgress {
     from_start: bool,
 }
 
-impl PoolProgress {
+impl NamespaceProgress {
     /// Copies the pending queue entries to the drives that lack them.
-    async fn repair_queue(&mut self, pool: &Arc<Pool>, queue: &DurableQueue) {
-        let is_current = |lease: &Lease| pool.leaseholder.lease(lease.fence.slot) == Ok(*lease);
+    async fn repair_queue(&mut self, namespace: &Arc<Namespace>, queue: &DurableQueue) {
+        let is_current =
+            |lease: &Lease| namespace.leaseholder.lease(lease.fence.slot) == Ok(*lease);
         let mut leases: Vec<Lease> = self.leases.iter().map(|(lease, _)| *lease).collect();
         leases.retain(is_current);
-        let report = queue.repair(pool, &leases).await;
+        let report = queue.repair(namespace, &leases).await;
         for (lease, raised) in self.leases.iter_mut().filter(|entry| is_current(&entry.0)) {
             *raised = raised.intersection(report.complete_drives(lease.fence.slot));
         }
     }
 
     /// Queues the parts with this prefix, which belong to `slot`.
-    async fn queue_parts(&mut self, pool: &Arc<Pool>, prefix: Vec<u8>, slot: Slot) {
-        let mut parts = UnionScan::with_prefix(&pool.set(slot), prefix);
+    async fn queue_parts(&mut self, namespace: &Arc<Namespace>, prefix: Vec<u8>, slot: Slot) {
+        let mut parts = UnionScan::with_prefix(&namespace.set(slot), prefix);
         while let Some(part) = parts.next().await {
             let record_key = RecordKey::from_bytes(&part.record_key);
             self.queued
@@ -164,17 +165,18 @@ impl PoolProgress {
     }
 
     /// Makes the next scan read those slots in full whose watermarks may cover unfinished work.
-    fn record_pending_work(&self, pool: &Pool, complete: SlotMask) {
+    fn record_pending_work(&self, namespace: &Namespace, complete: SlotMask) {
         let full = self.scope.full_slots();
         let unclean: SlotMask = self.unclean.iter().copied().collect();
         let uncollected = self.uncollected.iter().copied().collect();
         let done = full.and(complete);
-        pool.rescan
+        namespace
+            .rescan
             .update_full(done, full.and(unclean).or(uncollected));
     }
 
     /// Returns whether to check the shard files of a key whose records are consistent.
-    fn should_check_files(&mut self, pool: &Pool, replicas: &KeyReplicas) -> bool {
+    fn should_check_files(&mut self, namespace: &Namespace, replicas: &KeyReplicas) -> bool {
         if !replicas
             .headers()
             .any(|header| header.location == DataLocation::File)
@@ -182,7 +184,7 @@ impl PoolProgress {
             return false;
         }
         match &mut self.sample {
-            Some(sample) if !pool.full_file_check.is_requested() => {
+            Some(sample) if !namespace.full_file_check.is_requested() => {
                 // Sampling is pointless while a drive is offline, since the store cannot be
                 // reported as healed.
                 !replicas.by_drive.contains(&DriveContent::Offline) && sample.sample_next()
@@ -197,24 +199,24 @@ impl HealScan {
     /// scan.
     pub(crate) fn new(
         deployment: DeploymentId,
-        pools: &[Arc<Pool>],
-        required_pools: HashSet<usize>,
+        namespaces: Vec<Arc<Namespace>>,
+        map: &Arc<Namespaces>,
         queue: &Arc<DurableQueue>,
         position: Option<&[u8]>,
     ) -> Self {
-        let (pool, start_key) = split_position(position.unwrap_or_default());
+        let (namespace, start_key) = split_position(position.unwrap_or_default());
         Self {
             deployment,
-            pools: pools.to_vec(),
+            namespaces,
             changes_only: false,
             is_partial: false,
-            pool,
+            namespace,
             progress: None,
             stats: ScanStats::default(),
             keys_visited: 0,
             queue: Arc::clone(queue),
-            gapless: pool == 0 && start_key.is_empty(),
-            required_pools,
+            gapless: namespace == 0 && start_key.is_empty(),
+            map: Arc::clone(map),
             start_key,
         }
     }
@@ -248,24 +250,24 @@ impl HealScan {
             .map_or(self.start_key.as_slice(), |progress| {
                 progress.union.position()
             });
-        join_position(self.pool, key)
+        join_position(self.namespace, key)
     }
 
     /// Processes the next batch of keys. Returns `false` at the end.
     pub fn step(&mut self) -> BoxFuture<'_, bool> {
         Box::pin(async move {
-            let Some(pool) = self.pools.get(self.pool).cloned() else {
+            let Some(namespace) = self.namespaces.get(self.namespace).cloned() else {
                 self.stats.complete = self.gapless;
                 return false;
             };
             let mut progress = match self.progress.take() {
                 Some(progress) => progress,
-                None => self.start_pool(&pool).await,
+                None => self.start_namespace(&namespace).await,
             };
-            let (keys_to_heal, ended) = self.next_keys(&pool, &mut progress).await;
-            let pool = &pool;
+            let (keys_to_heal, ended) = self.next_keys(&namespace, &mut progress).await;
+            let namespace = &namespace;
             let heals = keys_to_heal.iter().map(|(record_key, slot)| async move {
-                let set = pool.set(*slot);
+                let set = namespace.set(*slot);
                 let healing = heal(
                     &set,
                     record_key,
@@ -273,22 +275,23 @@ impl HealScan {
                     HealDepth::Records,
                     HealMode::Repair,
                 );
-                pool.under_replicated
+                namespace
+                    .under_replicated
                     .track_heal(record_key, set.len(), healing)
                     .await
             });
             for (report, (record_key, slot)) in join_all(heals).await.iter().zip(&keys_to_heal) {
                 // If the lease has moved, the new leaseholder scans the key.
-                if report.is_ok() || pool.leaseholder.holds(*slot) {
-                    self.stats.add_result(pool, record_key, report);
+                if report.is_ok() || namespace.leaseholder.holds(*slot) {
+                    self.stats.add_result(namespace, record_key, report);
                     if !report.as_ref().is_ok_and(|report| report.clean) {
                         progress.unclean.insert(*slot);
                     }
                 }
             }
             if ended {
-                progress.repair_queue(pool, &self.queue).await;
-                self.finish_pool(pool, &progress);
+                progress.repair_queue(namespace, &self.queue).await;
+                self.finish_namespace(namespace, &progress);
             } else {
                 self.progress = Some(progress);
             }
@@ -296,11 +299,11 @@ impl HealScan {
         })
     }
 
-    /// Returns the next keys to heal, and whether they are the last of the pool.
+    /// Returns the next keys to heal, and whether they are the last of the namespace.
     async fn next_keys(
         &mut self,
-        pool: &Arc<Pool>,
-        progress: &mut PoolProgress,
+        namespace: &Arc<Namespace>,
+        progress: &mut NamespaceProgress,
     ) -> (Vec<ParsedKey>, bool) {
         let mut keys_to_heal = Vec::new();
         let mut deleted = 0;
@@ -323,30 +326,30 @@ impl HealScan {
             progress.unvisited.remove(replicas.record_key.as_slice());
             let Some((record_key, slot)) = self.parse_key(&replicas.record_key) else {
                 self.stats.keys += 1;
-                if needs_heal(pool, &replicas, None) {
+                if needs_heal(namespace, &replicas, None) {
                     tracing::warn!("failed to heal a malformed record key");
                     self.stats.unhealed += 1;
                     self.gapless = false;
                 }
                 continue;
             };
-            if !progress.scope.contains(slot) || !pool.leaseholder.holds(slot) {
+            if !progress.scope.contains(slot) || !namespace.leaseholder.holds(slot) {
                 continue;
             }
             self.stats.keys += 1;
             // A scan that omits drives raises no watermark, so the next one finds the tombstone.
-            if has_due_tombstone(pool, &replicas, Some(slot))
-                && defers_collection(pool, slot)
+            if has_due_tombstone(namespace, &replicas, Some(slot))
+                && defers_collection(namespace, slot)
                 && progress.union.is_complete(slot)
             {
                 progress.uncollected.insert(slot);
             }
             if let Some(prefix) = progress.scope.omitted_parts(&record_key, slot, &replicas) {
-                progress.queue_parts(pool, prefix, slot).await;
+                progress.queue_parts(namespace, prefix, slot).await;
                 // Last, because only the upload's tombstone leads a later scan to the parts.
                 progress.queued.push_back((record_key, slot));
-            } else if needs_heal(pool, &replicas, Some(slot))
-                || progress.should_check_files(pool, &replicas)
+            } else if needs_heal(namespace, &replicas, Some(slot))
+                || progress.should_check_files(namespace, &replicas)
             {
                 keys_to_heal.push((record_key, slot));
                 let is_deleted = replicas
@@ -358,28 +361,30 @@ impl HealScan {
         (keys_to_heal, false)
     }
 
-    async fn start_pool(&mut self, pool: &Arc<Pool>) -> PoolProgress {
+    async fn start_namespace(&mut self, namespace: &Arc<Namespace>) -> NamespaceProgress {
         let start_key = std::mem::take(&mut self.start_key);
         let from_start = start_key.is_empty();
-        let held = pool.leaseholder.leases();
-        let leases = raise_fences(pool, held.clone()).await;
+        let held = namespace.leaseholder.leases();
+        let leases = raise_fences(namespace, held.clone()).await;
         // These objects are committed, so this scan finds them.
-        pool.rescan.take_moved_parts();
+        namespace.rescan.take_moved_parts();
         let committed = leases
             .iter()
-            .map(|(lease, _)| pool.leaseholder.committed_sequence(*lease));
+            .map(|(lease, _)| namespace.leaseholder.committed_sequence(*lease));
         let committed = committed.collect();
-        let check_all_files =
-            from_start && pool.full_file_check.take_due(pool.offline_drives() == 0);
+        let check_all_files = from_start
+            && namespace
+                .full_file_check
+                .take_due(namespace.offline_drives() == 0);
         let scope = if self.changes_only && !check_all_files {
-            ScanScope::changes(pool, &held).await
+            ScanScope::changes(namespace, &held).await
         } else {
             ScanScope::full(&held)
         };
         self.is_partial |= scope.is_partial();
-        let unvisited = scope.is_partial().then(|| pool.unhealed.keys());
-        PoolProgress {
-            union: scope.scan(pool, start_key),
+        let unvisited = scope.is_partial().then(|| namespace.unhealed.keys());
+        NamespaceProgress {
+            union: scope.scan(namespace, start_key),
             scope,
             queued: VecDeque::new(),
             unvisited: unvisited.into_iter().flatten().collect(),
@@ -392,8 +397,8 @@ impl HealScan {
         }
     }
 
-    /// Finishes the scan of a pool and sends commit floors for its healthy slots.
-    fn finish_pool(&mut self, pool: &Arc<Pool>, progress: &PoolProgress) {
+    /// Finishes the scan of a namespace and sends commit floors for its healthy slots.
+    fn finish_namespace(&mut self, namespace: &Arc<Namespace>, progress: &NamespaceProgress) {
         let slots = progress.scope.slots();
         let complete = SlotMask::from_iter(
             slots
@@ -402,18 +407,18 @@ impl HealScan {
         );
         let is_complete = complete == slots
             && progress.from_start
-            && !(slots.is_empty() && pool.offline_drives() > 0);
-        self.gapless &= is_complete || !self.required_pools.contains(&self.pool);
-        self.pool += 1;
+            && !(slots.is_empty() && namespace.offline_drives() > 0);
+        self.gapless &= is_complete || self.map.snapshot().slots_in(namespace.id).is_empty();
+        self.namespace += 1;
         let is_current = |(lease, _): &&(Lease, DriveMask)| {
-            pool.leaseholder.lease(lease.fence.slot) == Ok(*lease)
+            namespace.leaseholder.lease(lease.fence.slot) == Ok(*lease)
         };
         if progress.from_start {
-            progress.record_pending_work(pool, complete);
+            progress.record_pending_work(namespace, complete);
             let leases_unchanged =
                 !progress.leases.is_empty() && progress.leases.iter().all(|held| is_current(&held));
             if progress.sample.is_none() && !(is_complete && leases_unchanged) {
-                pool.full_file_check.mark_unfinished();
+                namespace.full_file_check.mark_unfinished();
             }
         }
         if !is_complete && (complete.is_empty() || !progress.from_start) {
@@ -421,9 +426,9 @@ impl HealScan {
         }
         // Most under-replicated keys are healed by now, even in slots whose lease has moved.
         // Recheck them now, so that a later health probe need not wait for it.
-        pool.prioritize_heal(|_| true);
-        let all = DriveMask::all(pool.width());
-        let moved_parts = pool.rescan.take_moved_parts();
+        namespace.prioritize_heal(|_| true);
+        let all = DriveMask::all(namespace.width());
+        let moved_parts = namespace.rescan.take_moved_parts();
         let mut floors = Vec::new();
         for (held @ (lease, raised), committed) in progress.leases.iter().zip(&progress.committed) {
             let slot = lease.fence.slot;
@@ -434,14 +439,15 @@ impl HealScan {
             {
                 continue;
             }
-            pool.leaseholder.mark_verified(*lease);
+            namespace.leaseholder.mark_verified(*lease);
             if !moved_parts.contains(slot) {
-                pool.leaseholder
+                namespace
+                    .leaseholder
                     .mark_fully_replicated_through(*lease, *committed);
                 floors.push((slot, lease.epoch));
             }
         }
-        pool.send_marks(&[], &floors);
+        namespace.send_marks(&[], &floors);
     }
 
     fn parse_key(&self, record_key: &[u8]) -> Option<ParsedKey> {
@@ -452,8 +458,8 @@ impl HealScan {
 }
 
 /// Returns whether a key must be passed to heal.
-fn needs_heal(pool: &Pool, replicas: &KeyReplicas, slot: Option<Slot>) -> bool {
-    let is_listed = || pool.unhealed.get(&replicas.record_key).is_some();
+fn needs_heal(namespace: &Namespace, replicas: &KeyReplicas, slot: Option<Slot>) -> bool {
+    let is_listed = || namespace.unhealed.get(&replicas.record_key).is_some();
     if !replicas.is_consistent() || is_listed() {
         return true;
     }
@@ -469,15 +475,15 @@ fn needs_heal(pool: &Pool, replicas: &KeyReplicas, slot: Option<Slot>) -> bool {
     {
         return true;
     }
-    has_due_tombstone(pool, replicas, slot)
+    has_due_tombstone(namespace, replicas, slot)
 }
 
 /// Returns whether a key has a tombstone from before the current lease.
-fn has_due_tombstone(pool: &Pool, replicas: &KeyReplicas, slot: Option<Slot>) -> bool {
+fn has_due_tombstone(namespace: &Namespace, replicas: &KeyReplicas, slot: Option<Slot>) -> bool {
     let mut tombstones = replicas
         .headers()
         .filter(|header| header.kind == RecordKind::Tombstone);
-    let lease = || slot.and_then(|slot| pool.leaseholder.lease(slot).ok());
+    let lease = || slot.and_then(|slot| namespace.leaseholder.lease(slot).ok());
     let due = |lease: Lease, header: &RecordHeader| {
         header.seq.epoch < lease.epoch || is_rule_disabled(ProtocolRule::CollectInLaterEpoch)
     };
@@ -485,6 +491,6 @@ fn has_due_tombstone(pool: &Pool, replicas: &KeyReplicas, slot: Option<Slot>) ->
 }
 
 /// Returns whether heal keeps the due tombstones of a slot although the key is healthy.
-fn defers_collection(pool: &Arc<Pool>, slot: Slot) -> bool {
-    pool.relocating_slots.read().contains(slot) || pool.set(slot).has_rebuilding_drive()
+fn defers_collection(namespace: &Arc<Namespace>, slot: Slot) -> bool {
+    namespace.relocating_slots.read().contains(slot) || namespace.set(slot).has_rebuilding_drive()
 }

@@ -11,10 +11,10 @@ use types::{RecordKind, SequenceNumber, Slot, SlotMask};
 
 use crate::list::union_scan::{KeyReplicas, UnionScan};
 use crate::set::leaseholder::Lease;
-use crate::set::pool::Pool;
+use crate::set::namespace::Namespace;
 use crate::set::rows::Row;
 
-/// The records of one pool that a scan visits: those of some slots, above their heal watermarks.
+/// The records of one namespace that a scan visits: those of some slots, above their heal watermarks.
 pub(super) struct ScanScope {
     marks: HealWatermarks,
     /// The drives whose watermarks are known. The others were
@@ -37,15 +37,15 @@ impl ScanScope {
     ///
     /// A slot's watermark is the lowest on any drive, so it is also valid for a drive that was
     /// rolled back. A drive that reports none makes the scope full, unless it is being rebuilt.
-    pub(super) async fn changes(pool: &Pool, leases: &[Lease]) -> Self {
+    pub(super) async fn changes(namespace: &Namespace, leases: &[Lease]) -> Self {
         if leases.is_empty() {
             return Self::full(leases);
         }
-        let by_drive = VoterWatermarks::fetch(pool).await;
-        let full = pool.rescan.full();
+        let by_drive = VoterWatermarks::fetch(namespace).await;
+        let full = namespace.rescan.full();
         let lowest = |lease: &Lease| {
             let slot = lease.fence.slot;
-            let lowest = by_drive.lowest(pool, slot);
+            let lowest = by_drive.lowest(namespace, slot);
             // A forced recovery starts a new generation, and may accept drives that lost writes.
             let is_valid = |mark: &SequenceNumber| {
                 mark.epoch.generation() == lease.epoch.generation() && !full.contains(slot)
@@ -62,14 +62,15 @@ impl ScanScope {
     }
 
     /// Starts scanning the scope at the index key `position`.
-    pub(super) fn scan(&self, pool: &Arc<Pool>, position: Vec<u8>) -> UnionScan {
+    pub(super) fn scan(&self, namespace: &Arc<Namespace>, position: Vec<u8>) -> UnionScan {
         let positions = |row: &Row| match &self.voters {
             Some(voters) => row.select(|state, member| {
                 state == PositionState::Serving && voters.contains(&member.number)
             }),
             None => row.occupied(),
         };
-        UnionScan::of_positions(&pool.part(self.slots()), position, positions).above(&self.marks)
+        UnionScan::of_positions(&namespace.part(self.slots()), position, positions)
+            .above(&self.marks)
     }
 
     /// Returns the slots of which the scope includes any records.
@@ -113,12 +114,12 @@ impl ScanScope {
     }
 }
 
-/// The heal watermarks of the voting drives of a pool, by drive number.
+/// The heal watermarks of the voting drives of a namespace, by drive number.
 pub(super) struct VoterWatermarks(BTreeMap<u16, HealWatermarks>);
 
 impl VoterWatermarks {
-    pub(super) async fn fetch(pool: &Pool) -> Self {
-        let table = pool.rows.table();
+    pub(super) async fn fetch(namespace: &Namespace) -> Self {
+        let table = namespace.rows.table();
         let voters = Vec::from_iter(
             table
                 .holders()
@@ -138,8 +139,8 @@ impl VoterWatermarks {
     }
 
     /// Returns the lowest watermark in a slot's row, or `None` if a drive has none.
-    pub(super) fn lowest(&self, pool: &Pool, slot: Slot) -> Option<SequenceNumber> {
-        let row = pool.rows.row(slot);
+    pub(super) fn lowest(&self, namespace: &Namespace, slot: Slot) -> Option<SequenceNumber> {
+        let row = namespace.rows.row(slot);
         let serving = row
             .select(|state, _| state == PositionState::Serving)
             .iter();

@@ -1,16 +1,16 @@
-//! The scrub of one partition of a pool, which verifies every shard.
+//! The scrub of one partition of a namespace, which verifies every shard.
 
 use futures_util::future::BoxFuture;
 
 use crate::heal::pass::{KeyPass, PassKind, PassPosition, PassStep};
 use crate::heal::scan::ScanStats;
 use crate::protocol::heal::HealDepth;
-use crate::set::pool::PoolPart;
+use crate::set::namespace::Partition;
 
 /// An incremental scrub of one partition. Each key is verified by its current leaseholder, which also
 /// tracks what it cannot repair.
 pub struct Scrub {
-    part: PoolPart,
+    part: Partition,
     pass: KeyPass,
     stats: ScanStats,
     is_resumed: bool,
@@ -18,7 +18,7 @@ pub struct Scrub {
 }
 
 impl Scrub {
-    pub(crate) fn new(part: PoolPart, position: Option<&[u8]>) -> Self {
+    pub(crate) fn new(part: Partition, position: Option<&[u8]>) -> Self {
         let position = position.map(PassPosition::decode).unwrap_or_default();
         Self {
             part: part.clone(),
@@ -47,22 +47,23 @@ impl Scrub {
     /// Reads a part of the index, or verifies some keys. Returns `false` at the end.
     pub fn step(&mut self) -> BoxFuture<'_, bool> {
         Box::pin(async move {
-            let pool = &self.part.pool;
+            let namespace = &self.part.namespace;
             match self.pass.step().await {
                 PassStep::Reading => {}
                 PassStep::BatchRead(batch) => {
                     self.has_skipped_drive |= batch
                         .slots
                         .values()
-                        .any(|slot| slot.fully_scanned.len() < pool.width());
+                        .any(|slot| slot.fully_scanned.len() < namespace.width());
                 }
                 PassStep::Healed(results) => {
                     for (key, report) in results {
                         self.stats.keys += 1;
-                        self.stats.add_result(pool, &key.record_key, &report);
-                        if report.is_err() && !pool.leaseholder.holds(key.slot) {
+                        self.stats.add_result(namespace, &key.record_key, &report);
+                        if report.is_err() && !namespace.leaseholder.holds(key.slot) {
                             // The queue retries until the leaseholder responds.
-                            pool.heal_queue
+                            namespace
+                                .heal_queue
                                 .push(&key.record_key, key.slot, HealDepth::Shards);
                         }
                     }

@@ -15,7 +15,7 @@ use crate::error::{Cause, Error};
 use crate::list::ListView;
 use crate::record::location::slot_of_record;
 use crate::set::member::Member;
-use crate::set::pool::PoolPart;
+use crate::set::namespace::Partition;
 use crate::set::rows::{Row, Table};
 
 /// One drive's scan.
@@ -131,9 +131,9 @@ const MAX_GROWN_PAGE_LEN: usize = 1_000;
 
 const NO_READ_QUORUM: Error = Error::Unavailable(Cause::ReadQuorum);
 
-/// The merged scan of some slots of a pool. Each key is decided by the drives of its row.
+/// The merged scan of some slots of a namespace. Each key is decided by the drives of its row.
 pub(crate) struct QuorumScan {
-    pub(crate) part: PoolPart,
+    pub(crate) part: Partition,
     table: Arc<Table>,
     /// The serving drives of each distinct row, in the order of preference.
     rows: Vec<Vec<u16>>,
@@ -144,6 +144,8 @@ pub(crate) struct QuorumScan {
     failed_drives: BTreeSet<u16>,
     /// Its `start` is the index key before which all keys have been returned.
     scan: Scan,
+    /// Set while each drive is asked only for its share of a listing page with keys of this many slots.
+    listed_slots: Option<usize>,
 }
 
 /// The reason why pages could not be fetched.
@@ -163,15 +165,24 @@ pub(crate) struct ScanEntry<T> {
 }
 
 impl QuorumScan {
-    pub(crate) async fn start(part: PoolPart, scan: Scan) -> Result<Self, Error> {
+    pub(crate) async fn start(part: Partition, scan: Scan) -> Result<Self, Error> {
+        Self::start_with(part, scan, None).await
+    }
+
+    async fn start_with(
+        part: Partition,
+        scan: Scan,
+        listed_slots: Option<usize>,
+    ) -> Result<Self, Error> {
         let mut this = Self {
-            table: part.pool.rows.table(),
+            table: part.namespace.rows.table(),
             part,
             rows: Vec::new(),
             cursors: BTreeMap::new(),
             skipping_drives: Vec::new(),
             failed_drives: BTreeSet::new(),
             scan,
+            listed_slots,
         };
         this.load_rows();
         this.refill().await?;
@@ -184,24 +195,21 @@ impl QuorumScan {
     /// A drive has the keys of its slots, but may have every common prefix. `is_grouped` returns
     /// whether a key belongs to one. A wrong estimate affects only the cost.
     pub(crate) async fn start_share(
-        part: &PoolPart,
+        part: &Partition,
         scan: Scan,
         listed_slots: usize,
         is_grouped: impl Fn(&str) -> bool,
     ) -> Result<Self, Error> {
-        let table = part.pool.rows.table();
-        let most_slots = table
-            .holders()
-            .map(|holder| holder.slots.and(part.slots).len())
-            .max();
-        let divisor = (listed_slots / most_slots.unwrap_or(0).max(1)).max(1);
         let page_len = scan.max_records;
-        let share = Scan {
-            max_records: add_margin(page_len.div_ceil(divisor)).min(page_len),
-            ..scan.clone()
-        };
-        let mut this = Self::start(part.clone(), share).await?;
+        let mut this = Self::start_with(part.clone(), scan.clone(), Some(listed_slots)).await?;
+        this.listed_slots = None;
+        let shares = this
+            .cursors
+            .keys()
+            .map(|drive| this.share_of_page(*drive, listed_slots));
+        this.scan.max_records = shares.max().unwrap_or(page_len);
         let missing_records = |cursor: &Cursor| {
+            let divisor = this.divisor(cursor.member.number, listed_slots);
             let entries_covered = |record: &ScanRecord| {
                 if !scan.selector.is_listed(&record.header) {
                     return 0;
@@ -236,15 +244,29 @@ impl QuorumScan {
         Ok(this)
     }
 
+    /// Returns how many keys of `listed_slots` slots there are for each one on a drive.
+    fn divisor(&self, drive: u16, listed_slots: usize) -> usize {
+        let holder = self.table.drives.get(usize::from(drive));
+        let slots = holder.map_or(0, |holder| holder.slots.and(self.part.slots).len());
+        (listed_slots / slots.max(1)).max(1)
+    }
+
+    /// Returns the number of records that a drive probably contributes to a full page.
+    fn share_of_page(&self, drive: u16, listed_slots: usize) -> usize {
+        let page_len = self.scan.max_records;
+        add_margin(page_len.div_ceil(self.divisor(drive, listed_slots))).min(page_len)
+    }
+
     /// Drops all cursors, and continues with the current layout.
     fn load_rows(&mut self) {
-        self.table = self.part.pool.rows.table();
+        self.table = self.part.namespace.rows.table();
         self.scan.membership = self.table.membership;
         self.cursors.clear();
         // Listings spread over the drives, but the pages of one listing use the same caches.
         let hash = crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Nvme, &self.scan.prefix);
-        let width = self.part.pool.width();
-        let first = (usize::from(hash.to_le_bytes()[0]) + self.part.pool.number) % width;
+        let width = self.part.namespace.width();
+        let first =
+            (usize::from(hash.to_le_bytes()[0]) + usize::from(self.part.namespace.id)) % width;
         let preferred = |row: &Arc<Row>| {
             let serving = (first..width)
                 .chain(0..first)
@@ -286,7 +308,7 @@ impl QuorumScan {
 
     /// Waits for a change of the layout that is known to be under way. Returns whether there was one.
     async fn wait_for_other_rows(&self, error: FetchError) -> bool {
-        let rows = &self.part.pool.rows;
+        let rows = &self.part.namespace.rows;
         match error {
             FetchError::Outdated(membership) => rows.wait_for_membership(membership).await,
             FetchError::NoQuorum => {
@@ -315,7 +337,7 @@ impl QuorumScan {
         let mut running =
             FuturesUnordered::from_iter(due.iter().filter_map(|drive| self.request_page(*drive)));
         while !due.is_empty() {
-            match timeout(self.part.pool.hedge.delay(), running.next()).await {
+            match timeout(self.part.namespace.hedge.delay(), running.next()).await {
                 Ok(None) => return Err(FetchError::NoQuorum),
                 Ok(Some((_, Err(drive::Error::Fenced { stored })))) => {
                     return Err(FetchError::Outdated(stored));
@@ -371,7 +393,7 @@ impl QuorumScan {
         let needed = if is_rule_disabled(ProtocolRule::ListByQuorum) {
             1
         } else {
-            self.part.pool.standard.read_quorum()
+            self.part.namespace.standard.read_quorum()
         };
         let counted = row
             .iter()
@@ -418,6 +440,9 @@ impl QuorumScan {
         let cursor = self.cursors.get(&drive)?;
         let scan = Scan {
             start: cursor.page.next.clone()?,
+            max_records: self.listed_slots.map_or(self.scan.max_records, |slots| {
+                self.share_of_page(drive, slots)
+            }),
             ..self.scan.clone()
         };
         let member = Arc::clone(&cursor.member);
@@ -497,7 +522,8 @@ impl QuorumScan {
         {
             return Ok(Some(row));
         }
-        let slot = slot_of_record(self.part.pool.deployment, record_key).ok_or(Error::Damaged)?;
+        let slot =
+            slot_of_record(self.part.namespace.deployment, record_key).ok_or(Error::Damaged)?;
         Ok(self
             .part
             .slots

@@ -12,7 +12,7 @@ use types::{DataLocation, RecordHeader, RecordKind, SequenceNumber, Slot, SlotMa
 use crate::list::scan::{Cursor, end_of_key};
 use crate::record::location::slot_of_record;
 use crate::set::ErasureSet;
-use crate::set::pool::{Pool, PoolPart};
+use crate::set::namespace::{Namespace, Partition};
 use crate::set::rows::{Row, Table};
 
 /// The page size, in records, while a drive's index is intact.
@@ -20,16 +20,16 @@ const PAGE_LEN: usize = 1_000;
 /// With many drives, pages shrink so that they have this many records together.
 const RECORDS_IN_MEMORY_MAX: usize = 64 * PAGE_LEN;
 
-/// Encodes a position in a scan of all pools: `pool number (2, big endian) ‖ index key`.
-pub(crate) fn join_position(pool: usize, index_key: &[u8]) -> Vec<u8> {
-    let pool = u16::try_from(pool).unwrap_or(u16::MAX);
-    [&pool.to_be_bytes(), index_key].concat()
+/// Encodes a position in a scan of all namespaces: `namespace number (2, big endian) ‖ index key`.
+pub(crate) fn join_position(namespace: usize, index_key: &[u8]) -> Vec<u8> {
+    let namespace = u16::try_from(namespace).unwrap_or(u16::MAX);
+    [&namespace.to_be_bytes(), index_key].concat()
 }
 
 /// Reverses [`join_position`]. An empty position is the start.
 pub(crate) fn split_position(position: &[u8]) -> (usize, Vec<u8>) {
-    let (pool, index_key) = position.split_first_chunk().unwrap_or((&[0; 2], &[]));
-    (u16::from_be_bytes(*pool).into(), index_key.to_vec())
+    let (namespace, index_key) = position.split_first_chunk().unwrap_or((&[0; 2], &[]));
+    (u16::from_be_bytes(*namespace).into(), index_key.to_vec())
 }
 
 /// The state of one drive's scan.
@@ -59,7 +59,7 @@ struct DriveScan {
 ///
 /// It uses the rows from when it started. A position that has moved since counts as offline.
 pub(crate) struct UnionScan {
-    pool: Arc<Pool>,
+    namespace: Arc<Namespace>,
     table: Arc<Table>,
     drives: BTreeMap<u16, DriveScan>,
     /// All keys before this index key have been returned.
@@ -186,17 +186,17 @@ impl KeyReplicas {
 
 impl UnionScan {
     /// Starts a scan at the index key `position`.
-    pub(crate) fn new(part: &PoolPart, position: Vec<u8>) -> Self {
+    pub(crate) fn new(part: &Partition, position: Vec<u8>) -> Self {
         Self::of_positions(part, position, Row::occupied)
     }
 
     /// Like [`Self::new`], but treats the positions that `select` does not return as offline.
     pub(crate) fn of_positions(
-        part: &PoolPart,
+        part: &Partition,
         position: Vec<u8>,
         select: impl Fn(&Row) -> DriveMask,
     ) -> Self {
-        let table = part.pool.rows.table();
+        let table = part.namespace.rows.table();
         let mut drives = BTreeMap::new();
         for (row, slots) in &table.rows {
             let slots = slots.and(part.slots);
@@ -218,7 +218,7 @@ impl UnionScan {
             drive.above = Some(Arc::new(HealWatermarks::covering_nothing(drive.slots)));
         }
         Self {
-            pool: Arc::clone(&part.pool),
+            namespace: Arc::clone(&part.namespace),
             table,
             drives,
             position,
@@ -265,7 +265,7 @@ impl UnionScan {
 
     /// Returns whether every position of a slot has been scanned without gaps so far.
     pub(crate) fn is_complete(&self, slot: Slot) -> bool {
-        self.fully_scanned_drives(slot).len() == self.pool.width()
+        self.fully_scanned_drives(slot).len() == self.namespace.width()
     }
 
     /// Returns the positions of a slot that have not failed so far.
@@ -284,7 +284,7 @@ impl UnionScan {
     }
 
     fn responsive(&self, slot: Slot) -> impl Iterator<Item = (usize, &DriveScan)> {
-        let current = self.pool.rows.row(slot);
+        let current = self.namespace.rows.row(slot);
         let members = self.table.row(slot).members.iter().enumerate();
         members.filter_map(move |(position, member)| {
             let drive = self.drives.get(&member.number)?;
@@ -314,7 +314,7 @@ impl UnionScan {
                 .min()?
                 .to_vec();
             let position = end_of_key(&record_key);
-            let slot = slot_of_record(self.pool.deployment, &record_key);
+            let slot = slot_of_record(self.namespace.deployment, &record_key);
             let mut owners = self
                 .drives
                 .values()
@@ -343,7 +343,7 @@ impl UnionScan {
         let mut replicas = KeyReplicas {
             record_key,
             slot,
-            by_drive: vec![DriveContent::Records(Vec::new()); self.pool.width()],
+            by_drive: vec![DriveContent::Records(Vec::new()); self.namespace.width()],
             disk_position: u64::MAX,
             has_live_version: false,
             has_inconsistent_version: false,
@@ -388,7 +388,7 @@ impl UnionScan {
                 .take_while(|record| only.is_none_or(|only| only == record.header.created_seq))
                 .count()
         };
-        let mut by_drive = vec![DriveContent::Offline; self.pool.width()];
+        let mut by_drive = vec![DriveContent::Offline; self.namespace.width()];
         let mut disk_position = None;
         for (position, drive) in slot.into_iter().flat_map(|slot| self.responsive(slot)) {
             let records = drive.cursor.records_of(&record_key);
@@ -427,7 +427,7 @@ impl UnionScan {
             .drives
             .values_mut()
             .filter(|drive| drive.cursor.needs_page() && drive.state != CursorState::Failed);
-        join_all(due.map(|drive| drive.refill(&self.pool, &self.prefix, page_len_max))).await;
+        join_all(due.map(|drive| drive.refill(&self.namespace, &self.prefix, page_len_max))).await;
     }
 }
 
@@ -436,16 +436,18 @@ impl DriveScan {
     ///
     /// On corruption, the drive is retried with single-record pages. If that fails too, it becomes
     /// [`CursorState::Corrupt`].
-    async fn refill(&mut self, pool: &Pool, prefix: &[u8], page_len_max: usize) {
+    async fn refill(&mut self, namespace: &Namespace, prefix: &[u8], page_len_max: usize) {
         while let CursorState::Reading(page_len) = self.state
             && self.cursor.needs_page()
         {
-            let membership = pool.rows.table().membership;
+            let membership = namespace.rows.table().membership;
             let scan = Scan {
                 start: self.cursor.page.next.clone().unwrap_or_default(),
                 prefix: prefix.to_vec(),
                 delimiter: None,
-                selector: VersionSelector::Headers(Window::first(pool.services.history_window_len)),
+                selector: VersionSelector::Headers(Window::first(
+                    namespace.services.history_window_len,
+                )),
                 max_records: page_len.min(page_len_max),
                 membership,
             };
@@ -461,7 +463,7 @@ impl DriveScan {
                     CursorState::Reading((page_len * 2).min(PAGE_LEN))
                 }
                 Err(drive::Error::Fenced { stored })
-                    if stored > membership && pool.rows.wait_for_membership(stored).await =>
+                    if stored > membership && namespace.rows.wait_for_membership(stored).await =>
                 {
                     continue;
                 }

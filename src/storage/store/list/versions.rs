@@ -12,7 +12,7 @@ use crate::list::{KeyLocator, ListRequest, ListStart, ListView, MergeItem, Merge
 use crate::object::history::{Excerpt, merge_versions};
 use crate::record::location::KeyLocation;
 use crate::set::ErasureSet;
-use crate::set::pool::PoolPart;
+use crate::set::namespace::Partition;
 
 /// The parameters of a version listing.
 #[derive(Debug, Clone)]
@@ -108,7 +108,7 @@ fn index_after_marker(versions: &[RecordHeader], marker: VersionId, is_local: bo
 
 /// Returns one page of the versions in `parts`.
 pub(crate) async fn list_versions(
-    parts: &[PoolPart],
+    parts: &[Partition],
     locator: &KeyLocator,
     request: &VersionsRequest,
 ) -> Result<VersionsPage, Error> {
@@ -136,7 +136,7 @@ pub(crate) async fn list_versions(
         };
         let from = match request.after_version {
             Some(marker) if keys.after.as_deref() == Some(key.as_str()) => {
-                let is_local = matches!((marker, parts.first()), (VersionId::Versioned(id), Some(part)) if part.pool.leaseholder.may_have_issued(id));
+                let is_local = matches!((marker, parts.first()), (VersionId::Versioned(id), Some(part)) if part.namespace.leaseholder.may_have_issued(id));
                 index_after_marker(&versions, marker, is_local)
             }
             _ => 0,
@@ -160,7 +160,7 @@ pub(crate) async fn list_versions(
 /// Returns keys with their versions, newest first. The page ends with the key that brings the
 /// number of versions to the request's limit. A key that exceeds it alone may be incomplete.
 pub(crate) async fn list_histories(
-    parts: &[PoolPart],
+    parts: &[Partition],
     locator: &KeyLocator,
     request: &ListRequest,
 ) -> Result<Vec<(String, Vec<RecordHeader>)>, Error> {

@@ -1,6 +1,6 @@
 //! Removes the parts of a completed or aborted upload.
 //!
-//! A cleanup uses one fence throughout. Under a later fence, a pool relocation may have written the
+//! A cleanup uses one fence throughout. Under a later fence, a namespace relocation may have written the
 //! same parts again for an object.
 
 use std::collections::BTreeSet;

@@ -1,4 +1,4 @@
-//! Writes the parts of a completed upload again, in another pool or with another geometry.
+//! Writes the parts of a completed upload again, in another namespace or with another geometry.
 
 use std::sync::Arc;
 
@@ -33,6 +33,7 @@ pub(crate) struct CopiedParts {
 
 impl Drop for CopiedParts {
     fn drop(&mut self) {
+        self.set.leaseholder.finish_part_copy(self.lease.fence.slot);
         let set = Arc::clone(&self.set);
         let upload_loc = self.upload_loc.clone();
         tokio::spawn(async move {
@@ -54,6 +55,7 @@ impl CopiedParts {
         guard: KeyGuard,
         lease: Lease,
     ) -> Self {
+        set.leaseholder.start_part_copy(lease.fence.slot);
         Self {
             set: Arc::clone(set),
             upload_loc,

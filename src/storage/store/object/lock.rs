@@ -4,7 +4,7 @@
 //! returned. A deletion therefore cannot race with a change of retention. The record decides, not
 //! the bucket's configuration, because a restored cluster state may predate the lock.
 //!
-//! Pool moves write their tombstones without a check: they copy each version with its lock first.
+//! Namespace moves write their tombstones without a check: they copy each version with its lock first.
 
 use std::sync::Arc;
 

@@ -47,9 +47,10 @@ pub(crate) fn decode_response(response: ForwardResponse) -> Result<ForwardedResp
 }
 
 convert_oneof!(ForwardedRequest => pb::ForwardRequest, pb::forward_request::Kind {
-    KeyOp { set, record_key, op } => Key(pb::KeyRequest { set, record_key, op }),
+    KeyOp { namespace, may_relocate, record_key, op } =>
+        Key(pb::KeyRequest { namespace, may_relocate, record_key, op }),
     Drain(bucket) => DrainBucket(bucket),
-    RepairQueue(pool) => RepairQueue(pool),
+    RepairQueue(namespace) => RepairQueue(namespace),
     ListUnhealedKeys(start) => ListUnhealedKeys(start),
     GetQueueStats => GetQueueStats(Empty {}),
     PurgeQueue(target) => PurgeQueue(target),
@@ -189,7 +190,7 @@ convert_enum!(Cause => pb::Cause {
     DamageReportMissing, LeaseholderUnreachable, InvalidResponse, BucketBusy, BucketDeleted,
     StaleClusterState, ChangeNotConfirmed, NoSuchSet, KeyRelocated, RelocationInProgress,
     ParityChangeDeferred,
-    RelocationNeedsAllDrives, PoolNotConfigured, ShuttingDown, OutOfMemory, RandomSourceFailed,
+    RelocationNeedsAllDrives,  ShuttingDown, OutOfMemory, RandomSourceFailed,
     HashFailed, UnsupportedOperation, RecordTooNew, FormatLevelTooLow, ClockNotConfirmed,
     QueueFull, QueueEntryTooLarge, QueueNotLoaded, TombstoneNotCollected,
 });

@@ -75,9 +75,7 @@ impl KeyHealReport {
 /// A drive whose rebuild is complete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct VerifiedDrive {
-    /// Its pool.
-    pub pool: u16,
-    /// Its number in the pool's layout.
+    /// Its number.
     pub drive: u16,
     /// The highest membership index of its rows when the rebuild started, or zero if it has none. The
     /// result applies only if the drive was admitted by then.

@@ -31,16 +31,18 @@ use crate::record::metadata::{Extent, ObjectMetadata};
 pub(crate) enum ForwardedRequest {
     /// Run an operation on the leaseholder of a key.
     KeyOp {
-        /// The global ID of the set that the sender chose. A write with staged files is rejected if
-        /// the key is in another set.
-        set: usize,
+        /// The namespace that the sender chose. A write with staged files is rejected if the key is
+        /// in another.
+        namespace: u16,
+        /// Whether the sender knows of a second namespace.
+        may_relocate: bool,
         record_key: Arc<RecordKey>,
         op: KeyOp,
     },
     /// Wait until no write to the bucket is in progress.
     Drain(BucketId),
-    /// Copy the queue entries of the node's slots to the drives of the set with this global ID.
-    RepairQueue(usize),
+    /// Copy the queue entries of the node's slots to the drives of this namespace.
+    RepairQueue(u16),
     /// List the objects that heal could not repair, starting at this index key.
     ListUnhealedKeys(Bytes),
     /// Report the node's queue statistics.

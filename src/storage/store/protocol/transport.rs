@@ -53,7 +53,7 @@ pub trait ForwardTransport: Send + Sync + 'static {
 
 /// The transport of a single-node deployment.
 ///
-/// A slot has no leaseholder only while its lease is renewed, for example during a pool change, so
+/// A slot has no leaseholder only while its lease is renewed, for example during a width change, so
 /// the store retries instead of failing the request.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct NoPeers;

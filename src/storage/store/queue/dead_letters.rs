@@ -131,7 +131,7 @@ impl DurableQueue {
         let place = |id: &QueueEntryId| {
             (
                 id.change.slot,
-                self.pools_of(id).last().map(|pool| pool.number),
+                self.namespaces_of(id).last().map(|namespace| namespace.id),
             )
         };
         ids.sort_by_cached_key(place);
@@ -149,14 +149,14 @@ impl DurableQueue {
         ids: &[QueueEntryId],
     ) -> Option<Vec<QueueEntryId>> {
         let slot = ids.first()?.change.slot;
-        let home = &self.pools_of(ids.first()?).last()?.set(slot);
+        let home = &self.namespaces_of(ids.first()?).last()?.set(slot);
         let (mut bodies, _) = self.fetch_bodies(ids.to_vec()).await;
         // A repair would remove the copies before they are in the backlog.
-        let _lock = self.lock_pool(home).await;
+        let _lock = self.lock_namespace(home).await;
         let lease = home.leaseholder.lease(slot).ok()?;
         let mut copies = Vec::new();
         for id in ids {
-            let is_home = Arc::ptr_eq(self.pools_of(id).last()?, &home.pool);
+            let is_home = Arc::ptr_eq(&self.namespaces_of(id).last()?, &home.namespace);
             if !is_home || !self.is_deliverable(&self.backlog.state.lock(), id) {
                 return None;
             }
@@ -182,7 +182,7 @@ impl DurableQueue {
                 state.insert(lease.epoch, copy.id, Some(copy.body));
                 new_ids.push(copy.id);
             } else {
-                state.remove_later(home.number, copy.id);
+                state.remove_later(home.id, copy.id);
             }
         }
         self.backlog.wake.notify_one();

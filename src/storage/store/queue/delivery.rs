@@ -86,11 +86,11 @@ impl DurableQueue {
         // Entries are read together if their slots have the same rows.
         let rows_of = |id: &QueueEntryId| -> Vec<_> {
             let rows = self
-                .pools_of(id)
-                .map(|pool| (pool.number, pool.rows.row(id.change.slot)));
-            rows.map(|(pool, row)| {
+                .namespaces_of(id)
+                .map(|namespace| (namespace.id, namespace.rows.row(id.change.slot)));
+            rows.map(|(namespace, row)| {
                 (
-                    pool,
+                    namespace,
                     row.fence,
                     Vec::from_iter(row.members.iter().map(|member| member.number)),
                 )
@@ -104,22 +104,22 @@ impl DurableQueue {
         let mut bodies = BTreeMap::new();
         let mut lost = BTreeSet::new();
         for (rows, ids) in by_rows {
-            // The home pool is read last, because an entry may be moving there.
-            let pools = Vec::from_iter(
+            // The home namespace is read last, because an entry may be moving there.
+            let namespaces = Vec::from_iter(
                 rows.iter()
-                    .filter_map(|(number, ..)| self.pools.get(*number)),
+                    .filter_map(|(number, ..)| self.namespaces.snapshot().get(*number).cloned()),
             );
-            let mut is_conclusive = !pools.is_empty();
-            for pool in &pools {
+            let mut is_conclusive = !namespaces.is_empty();
+            for namespace in &namespaces {
                 is_conclusive &=
-                    read_bodies(&pool.set(ids[0].change.slot), &ids, &mut bodies).await;
+                    read_bodies(&namespace.set(ids[0].change.slot), &ids, &mut bodies).await;
             }
             is_conclusive &= rows_of(&ids[0]) == rows;
             for id in ids.into_iter().filter(|id| !bodies.contains_key(id)) {
                 // A later leaseholder may have delivered or moved the entry.
-                for pool in &pools {
-                    is_conclusive &= match pool.leaseholder.lease(id.change.slot) {
-                        Ok(lease) => confirm_fence(&pool.set(id.change.slot), lease.fence)
+                for namespace in &namespaces {
+                    is_conclusive &= match namespace.leaseholder.lease(id.change.slot) {
+                        Ok(lease) => confirm_fence(&namespace.set(id.change.slot), lease.fence)
                             .await
                             .is_ok(),
                         Err(_) => false,
@@ -288,8 +288,8 @@ impl Delivery {
         let outcome = self.outcomes.get(index)?;
         let target = self.queue.backlog.describe(self.target);
         let record_key = entry.body.as_ref().and_then(decode_body);
-        let pool = self.queue.pools.first()?;
-        let object = record_key.map(|(record_key, _)| pool.object_name(&record_key));
+        let namespace = Arc::clone(&self.queue.namespaces.snapshot().owner);
+        let object = record_key.map(|(record_key, _)| namespace.object_name(&record_key));
         let error = failure_reason(outcome.as_ref());
         match outcome {
             Some(DeliveryOutcome::Rejected(_)) => {

@@ -16,7 +16,7 @@ use types::Slot;
 
 use crate::set::ErasureSet;
 use crate::set::leaseholder::Lease;
-use crate::set::pool::Pool;
+use crate::set::namespace::Namespace;
 use crate::set::rows::Table;
 
 /// The number of IDs per page of a scan.
@@ -85,11 +85,11 @@ impl QueueListing {
 /// Raises the fences of `leases`, which must be in slot order, and lists the entries of their
 /// slots. Once each has a read quorum, waits at most `limit` for each further page.
 pub(super) async fn list_entries(
-    pool: &Pool,
+    namespace: &Namespace,
     mut leases: Vec<Lease>,
     limit: Duration,
 ) -> QueueListing {
-    let table = pool.rows.table();
+    let table = namespace.rows.table();
     let mut fences = BTreeMap::<u16, Vec<Fence>>::new();
     let occupied = Vec::from_iter(table.rows.iter().map(|(row, _)| row.occupied()));
     for Lease { fence, .. } in &leases {
@@ -102,7 +102,7 @@ pub(super) async fn list_entries(
         }
     }
     let request = |drive: u16, was_voting: bool, fences: Arc<[Fence]>, start| {
-        let member = pool.member(drive);
+        let member = namespace.member(drive);
         let was_voting = was_voting && member.is_voting();
         let page = member.scan_queue(QueueScan {
             fences: Arc::clone(&fences),
@@ -132,7 +132,7 @@ pub(super) async fn list_entries(
         scanned: BTreeMap::new(),
     };
     let has_quorum = |listing: &QueueListing, lease: &Lease| {
-        listing.voters(lease.fence.slot).len() >= pool.standard.read_quorum()
+        listing.voters(lease.fence.slot).len() >= namespace.standard.read_quorum()
     };
     let mut waiting = leases.clone();
     let mut fenced = BTreeSet::new();
@@ -159,10 +159,10 @@ pub(super) async fn list_entries(
         {}
     }
     if !fenced.is_empty() {
-        pool.services.transport.catch_up().await;
+        namespace.services.transport.catch_up().await;
     }
     for lease in leases.extract_if(.., |lease| fenced.contains(&lease.fence.slot)) {
-        pool.leaseholder.handle_fenced(lease);
+        namespace.leaseholder.handle_fenced(lease);
     }
     leases.retain(|lease| waiting.is_empty() || has_quorum(&listing, lease));
     listing.leases = leases;
@@ -170,8 +170,8 @@ pub(super) async fn list_entries(
 }
 
 /// Removes entries from the drives of their slots. Returns whether all online drives have done so.
-pub(super) async fn remove_entries(pool: &Pool, ids: Vec<QueueEntryId>) -> bool {
-    let table = pool.rows.table();
+pub(super) async fn remove_entries(namespace: &Namespace, ids: Vec<QueueEntryId>) -> bool {
+    let table = namespace.rows.table();
     let mut by_drive = BTreeMap::<u16, Vec<QueueEntryId>>::new();
     for id in ids {
         for member in table.row(id.change.slot).members.iter() {
@@ -179,7 +179,7 @@ pub(super) async fn remove_entries(pool: &Pool, ids: Vec<QueueEntryId>) -> bool 
         }
     }
     let remove = |(drive, ids): (u16, Vec<QueueEntryId>)| async move {
-        let member = pool.member(drive);
+        let member = namespace.member(drive);
         for ids in ids.chunks(REMOVALS_PER_REQUEST) {
             let write = member.write_queue(QueueWrite {
                 remove: ids.to_vec(),

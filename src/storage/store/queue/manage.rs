@@ -32,7 +32,11 @@ impl DurableQueue {
         for (slot, epoch) in leases.into_iter().filter(|(slot, _)| slots.contains(*slot)) {
             let listed = report.listed.len();
             let result = self.manage_slot(action, selection, slot, &mut report).await;
-            let is_held = self.pools.iter().any(|pool| pool.leaseholder.holds(slot));
+            let is_held = self
+                .namespaces
+                .all()
+                .iter()
+                .any(|namespace| namespace.leaseholder.holds(slot));
             if result.is_some() && is_held && self.backlog.state.lock().is_current(slot, epoch) {
                 finished.push(slot);
             } else {

@@ -87,7 +87,14 @@ impl DurableQueue {
     /// Purges a target that no rules name, unless this node's cluster state is stale.
     async fn forget_target(&self, target: TargetId) -> Option<()> {
         if !self.backlog.state.lock().target(target).is_idle() {
-            let is_current = self.pools.first()?.services.transport.catch_up().await;
+            let is_current = self
+                .namespaces
+                .snapshot()
+                .owner
+                .services
+                .transport
+                .catch_up()
+                .await;
             if !is_current || self.backlog.target_name(target).is_some() {
                 return None;
             }

@@ -1,5 +1,5 @@
 //! Keeps the backlog and the drives consistent: loads the entries of a new lease, removes delivered
-//! ones, and copies pending ones to the drives and pools that lack them.
+//! ones, and copies pending ones to the drives and namespaces that lack them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use crate::set::ErasureSet;
 use crate::set::backlog::decode_body;
 use crate::set::backlog::target::in_slot;
 use crate::set::leaseholder::Lease;
-use crate::set::pool::Pool;
+use crate::set::namespace::Namespace;
 
 /// How often delivered entries are removed from the drives, and new leases are loaded.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
@@ -39,10 +39,10 @@ const COMMIT_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 /// The result of [`DurableQueue::repair`].
 pub(crate) struct RepairReport {
-    /// For each slot that has a queue in the pool, the positions that may lack pending entries.
+    /// For each slot that has a queue in the namespace, the positions that may lack pending entries.
     lacking: BTreeMap<Slot, DriveMask>,
     width: usize,
-    /// The slots of which no drive had an entry. Empty unless all drives responded.
+    /// The slots of which no drive had an entry, if all that were not given up responded.
     pub(crate) empty: SlotMask,
 }
 
@@ -55,62 +55,68 @@ impl RepairReport {
 
 impl DurableQueue {
     /// Loads the slots that this process is granted, and removes delivered entries. Runs forever.
-    pub(super) async fn maintain_pool(&self, pool: &Arc<Pool>) {
+    pub(super) async fn maintain_namespace(&self, namespace: &Arc<Namespace>) {
         let mut loaded_grants = 0;
         loop {
             let grants = self.backlog.grants.load(Ordering::Acquire);
-            if grants != loaded_grants && pool.uses_queue() {
-                if self.load(pool).await {
+            if grants != loaded_grants && namespace.uses_queue() {
+                if self.load(namespace).await {
                     loaded_grants = grants;
                 } else {
                     sleep(LOAD_RETRY_DELAY).await;
                 }
             }
             sleep(POLL_INTERVAL).await;
-            self.flush_pool(pool).await;
+            self.flush_namespace(namespace).await;
         }
     }
 
-    pub(super) async fn lock_pool(&self, pool: &Pool) -> Option<MutexGuard<'_, ()>> {
-        Some(self.pool_locks.get(pool.number)?.lock().await)
+    pub(super) async fn lock_namespace(&self, namespace: &Namespace) -> Option<MutexGuard<'_, ()>> {
+        Some(
+            self.namespace_locks
+                .get(usize::from(namespace.id))?
+                .lock()
+                .await,
+        )
     }
 
-    /// Sends the pending removals to the drives of a pool.
-    pub(super) async fn flush_pool(&self, pool: &Pool) {
-        let _lock = self.lock_pool(pool).await;
-        let ids = self.backlog.state.lock().removals.remove(&pool.number);
+    /// Sends the pending removals to the drives of a namespace.
+    pub(super) async fn flush_namespace(&self, namespace: &Namespace) {
+        let _lock = self.lock_namespace(namespace).await;
+        let ids = self.backlog.state.lock().removals.remove(&namespace.id);
         let ids: Vec<_> = ids.into_iter().flatten().collect();
 
         // The next repair removes what remains. The return of an offline drive triggers one anyway.
-        if !remove_entries(pool, ids).await {
-            pool.heal_queue.request_scan();
+        if !remove_entries(namespace, ids).await {
+            namespace.heal_queue.request_scan();
         }
     }
 
     /// Loads the held slots that are not loaded yet. Returns whether none remain.
-    async fn load(&self, pool: &Arc<Pool>) -> bool {
-        let _lock = self.lock_pool(pool).await;
-        let mut leases = pool.leaseholder.leases();
-        leases.retain(|lease| self.needs_load(pool, lease));
+    async fn load(&self, namespace: &Arc<Namespace>) -> bool {
+        let _lock = self.lock_namespace(namespace).await;
+        let mut leases = namespace.leaseholder.leases();
+        leases.retain(|lease| self.needs_load(namespace, lease));
         let count = leases.len();
         if count == 0 {
             return true;
         }
-        let listing = list_entries(pool, leases, DRIVE_TIMEOUT).await;
-        self.load_listed(pool, &listing).await;
+        let listing = list_entries(namespace, leases, DRIVE_TIMEOUT).await;
+        self.load_listed(namespace, &listing).await;
         listing.leases.len() == count
     }
 
-    fn needs_load(&self, pool: &Pool, lease: &Lease) -> bool {
+    fn needs_load(&self, namespace: &Namespace, lease: &Lease) -> bool {
         let slot = lease.fence.slot;
-        self.stores_slot(pool, slot) && !self.backlog.state.lock().is_loaded(slot, pool.number)
+        self.stores_slot(namespace, slot)
+            && !self.backlog.state.lock().is_loaded(slot, namespace.id)
     }
 
-    async fn load_listed(&self, pool: &Arc<Pool>, listing: &QueueListing) {
+    async fn load_listed(&self, namespace: &Arc<Namespace>, listing: &QueueListing) {
         let mut leases = listing.leases.clone();
-        leases.retain(|lease| self.needs_load(pool, lease));
+        leases.retain(|lease| self.needs_load(namespace, lease));
         let load = |lease: Lease| async move {
-            self.load_slot(&pool.set(lease.fence.slot), lease, listing)
+            self.load_slot(&namespace.set(lease.fence.slot), lease, listing)
                 .await
         };
         stream::iter(leases)
@@ -129,7 +135,7 @@ impl DurableQueue {
             for (id, copies) in in_slot(&listing.entries, slot) {
                 if id.change.seq.epoch < lease.epoch
                     && listing.may_be_pending(set, *copies)
-                    && !state.is_being_removed(set.number, id)
+                    && !state.is_being_removed(set.id, id)
                 {
                     state.insert(lease.epoch, *id, None);
                     unmarked.extend((!copies.is_marked).then_some(*id));
@@ -141,35 +147,39 @@ impl DurableQueue {
             decide_record(set, id).await;
         }
         let mut state = self.backlog.state.lock();
-        state.mark_loaded(slot, lease.epoch, set.number);
+        state.mark_loaded(slot, lease.epoch, set.id);
         self.backlog.wake.notify_one();
     }
 
-    /// Brings the drives of a pool in line with the backlog, for the slots of `leases`.
+    /// Brings the drives of a namespace in line with the backlog, for the slots of `leases`.
     ///
     /// Pending entries are copied to the drives that lack them, or moved if their slot is relocating
-    /// to another pool. All other entries are removed.
-    pub(crate) async fn repair(&self, pool: &Arc<Pool>, leases: &[Lease]) -> RepairReport {
-        let all = DriveMask::all(pool.width());
+    /// to another namespace. All other entries are removed.
+    pub(crate) async fn repair(
+        &self,
+        namespace: &Arc<Namespace>,
+        leases: &[Lease],
+    ) -> RepairReport {
+        let all = DriveMask::all(namespace.width());
         let mut report = RepairReport {
             lacking: BTreeMap::new(),
-            width: pool.width(),
+            width: namespace.width(),
             empty: SlotMask::all(),
         };
         let mut leases = leases.to_vec();
-        leases.retain(|lease| self.stores_slot(pool, lease.fence.slot));
-        if leases.is_empty() || !pool.uses_queue() {
+        leases.retain(|lease| self.stores_slot(namespace, lease.fence.slot));
+        if leases.is_empty() || !namespace.uses_queue() {
             return report;
         }
         report.lacking = leases.iter().map(|lease| (lease.fence.slot, all)).collect();
         report.empty = SlotMask::default();
-        let lock = self.lock_pool(pool).await;
-        let listing = list_entries(pool, leases, REPAIR_TIMEOUT).await;
-        self.load_listed(pool, &listing).await;
+        let lock = self.lock_namespace(namespace).await;
+        let listing = list_entries(namespace, leases, REPAIR_TIMEOUT).await;
+        self.load_listed(namespace, &listing).await;
         let listing = &listing;
         let repair = |lease: Lease| async move {
             let result = self
-                .repair_slot(&pool.set(lease.fence.slot), lease, listing)
+                .repair_slot(&namespace.set(lease.fence.slot), lease, listing)
                 .await;
             result.map(|failed| (lease.fence.slot, failed))
         };
@@ -178,12 +188,18 @@ impl DurableQueue {
         for (slot, failed) in results.into_iter().flatten() {
             let unscanned = all.without(listing.scanned(slot));
             report.lacking.insert(slot, unscanned.union(failed));
-            if unscanned.is_empty() && in_slot(&listing.entries, slot).next().is_none() {
+            let is_needed =
+                |id| !namespace.has_given_up(slot) || self.backlog.state.lock().is_pending(id);
+            if unscanned
+                .intersection(namespace.positions_to_empty(slot))
+                .is_empty()
+                && !in_slot(&listing.entries, slot).any(|(id, _)| is_needed(id))
+            {
                 report.empty.insert(slot);
             }
         }
         drop(lock);
-        self.flush_pool(pool).await;
+        self.flush_namespace(namespace).await;
         report
     }
 
@@ -214,7 +230,7 @@ impl DurableQueue {
         for (id, copies) in listed() {
             if self.backlog.state.lock().is_pending(id) {
                 let missing = listing.scanned(set.slot).without(copies.drives);
-                if !Arc::ptr_eq(self.pools_of(id).last()?, &set.pool) {
+                if !Arc::ptr_eq(&self.namespaces_of(id).last()?, &set.namespace) {
                     outgoing.push(*id);
                 } else if !missing.is_empty() {
                     incomplete.push(*id);
@@ -249,7 +265,7 @@ impl DurableQueue {
             && self.is_key_loaded(&state, &id)
             && !state.is_pending(&id)
         {
-            state.remove_later(set.number, id);
+            state.remove_later(set.id, id);
         }
     }
 
@@ -261,40 +277,33 @@ impl DurableQueue {
         lease: Lease,
         ids: Vec<QueueEntryId>,
     ) -> Option<()> {
-        let mut by_home: BTreeMap<usize, Vec<QueueEntryId>> = BTreeMap::new();
-        for id in ids {
-            let home = self.pools_of(&id).last()?;
-            by_home.entry(home.number).or_default().push(id);
+        if ids.is_empty() {
+            return Some(());
         }
-        for (home, ids) in by_home {
-            let home = self
-                .pools
-                .get(home)
-                .filter(|home| home.number != source.number)?;
-            let home = &home.set(source.slot);
-            let home_lease = home.leaseholder.lease(lease.fence.slot).ok();
-            let home_lease = home_lease.filter(|held| held.epoch == lease.epoch)?;
-            for ids in ids.chunks(BODIES_PER_REQUEST) {
-                let all = DriveMask::all(home.len());
-                let copied = copy_entries(source, ids, home, home_lease, all).await?;
-                for id in ids {
-                    // It may have been delivered, and removed from its home, before it arrived.
-                    self.remove_if_obsolete(home, lease, *id);
-                }
-                (copied.len() >= home.standard.write_quorum_min()).then_some(())?;
-                let removal = QueueWrite {
-                    fence: Some(lease.fence),
-                    insert: Vec::new(),
-                    remove: ids.to_vec(),
-                };
-                write_entries(
-                    source,
-                    DriveMask::all(source.len()),
-                    removal,
-                    REPAIR_TIMEOUT,
-                )
-                .await;
+        let home = self.namespaces.snapshot().owner.set(source.slot);
+        let home = Some(&home).filter(|home| home.id != source.id)?;
+        let home_lease = home.leaseholder.lease(lease.fence.slot).ok();
+        let home_lease = home_lease.filter(|held| held.epoch == lease.epoch)?;
+        for ids in ids.chunks(BODIES_PER_REQUEST) {
+            let all = DriveMask::all(home.len());
+            let copied = copy_entries(source, ids, home, home_lease, all).await?;
+            for id in ids {
+                // It may have been delivered, and removed from its home, before it arrived.
+                self.remove_if_obsolete(home, lease, *id);
             }
+            (copied.len() >= home.standard.write_quorum_min()).then_some(())?;
+            let removal = QueueWrite {
+                fence: Some(lease.fence),
+                insert: Vec::new(),
+                remove: ids.to_vec(),
+            };
+            write_entries(
+                source,
+                DriveMask::all(source.len()),
+                removal,
+                REPAIR_TIMEOUT,
+            )
+            .await;
         }
         Some(())
     }

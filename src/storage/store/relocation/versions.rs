@@ -36,7 +36,7 @@ const DESTINATION_DEGRADED: Error = Error::Unavailable(Cause::RelocationNeedsAll
 /// The result of an attempt to move a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum MoveOutcome {
-    /// All drives of the source set confirm that the key is absent.
+    /// The key is absent from the source set, and cannot appear there.
     Absent,
     /// The key was moved.
     Moved,
@@ -85,7 +85,10 @@ impl KeyRelocation {
         let source_owns = Arc::ptr_eq(self.choose_owner(&source, &target).await?, &self.source);
         let versions = source.live_versions();
         if !source_owns || versions.is_empty() {
-            let is_absent = !source_owns && !was_in_source && source.all_responded;
+            // Without a drive that was given up, the tombstones above have to suffice.
+            let has_given_up = self.source.has_given_up(loc.slot);
+            let is_absent =
+                !source_owns && !was_in_source && (source.all_responded || has_given_up);
             return Ok(if is_absent {
                 MoveOutcome::Absent
             } else {
@@ -118,9 +121,7 @@ impl KeyRelocation {
         source.advance_past(&target)?;
         source.delete_versions(&versions).await?;
         source.write_barrier(source.max_created_seq()).await?;
-        self.source
-            .counters
-            .count_moved_key(self.source.id, &versions);
+        self.source.counters.count_moved_key(&versions);
         Ok(MoveOutcome::Moved)
     }
 
@@ -208,7 +209,7 @@ impl KeyRelocation {
         let mut copied = Vec::new();
         for extent in &mut metadata.extents {
             match parts.copy(&self.source, header, extent, None).await {
-                Err(Error::Damaged) if skip_lost => self.adapt_lost_extent(extent),
+                Err(Error::Damaged) if skip_lost => self.adapt_lost_extent(extent)?,
                 result => {
                     *extent = result?;
                     copied.push(extent);
@@ -267,10 +268,13 @@ impl KeyRelocation {
         Ok(copies)
     }
 
-    /// Adapts an extent without shards to the size of the new set.
-    fn adapt_lost_extent(&self, extent: &mut Extent) {
+    /// Adapts an extent without shards to the new set. It gets a new ID, because a drive of both sets
+    /// may still have a file with the old one.
+    fn adapt_lost_extent(&self, extent: &mut Extent) -> Result<(), Error> {
+        extent.data = self.target.data_ids.next_file()?;
         extent.geometry = self.target.standard;
         extent.rotation = self.key_location().rotation(extent.geometry);
+        Ok(())
     }
 
     async fn copy_without_shards(&self, header: &RecordHeader) -> Result<StagedCopy, Error> {
@@ -282,6 +286,10 @@ impl KeyRelocation {
             geometry,
             rotation,
             write_set: WriteSet::Any,
+            data_id: match header.location {
+                DataLocation::Parts => header.data_id,
+                _ => self.target.data_ids.next_file()?,
+            },
             ..*header
         });
         let metadata = match fetch_record(&self.source, &loc.record_key, loc.slot, header).await {
@@ -296,11 +304,11 @@ impl KeyRelocation {
                 // Lost parts were skipped, so the copy failed for another reason.
                 return Err(Error::Damaged);
             }
-            metadata
-                .extents
-                .iter_mut()
-                .for_each(|extent| self.adapt_lost_extent(extent));
             let record = Arc::make_mut(&mut record);
+            for extent in &mut metadata.extents {
+                self.adapt_lost_extent(extent)?;
+                record.header.data_id = extent.data;
+            }
             record.files = metadata.files().collect();
             record.metadata = metadata.encode();
         }
@@ -346,7 +354,7 @@ impl KeyRelocation {
         let object = self.target.object_name(&loc.record_key);
         tracing::warn!(
             object,
-            "moved an unrecoverable object version to another pool without its unreadable data"
+            "relocated an unrecoverable object version without its unreadable data"
         );
         Ok(release)
     }

@@ -20,7 +20,7 @@ use types::{BucketId, Epoch, Slot};
 
 use crate::protocol::queue::{QueueRules, TargetId};
 use crate::set::backlog::target::TargetBacklog;
-use crate::set::pool::Pool;
+use crate::set::namespace::Namespace;
 
 /// The queue state of a store.
 #[derive(Default)]
@@ -40,7 +40,7 @@ pub(crate) struct BacklogState {
     slots: BTreeMap<Slot, SlotLoad>,
     pub(crate) targets: BTreeMap<TargetId, TargetBacklog>,
     /// By set number, the entries that are still to be removed from the drives.
-    pub(crate) removals: BTreeMap<usize, BTreeSet<QueueEntryId>>,
+    pub(crate) removals: BTreeMap<u16, BTreeSet<QueueEntryId>>,
     /// The pending entries that are due to become dead letters.
     pub(crate) refused: BTreeSet<QueueEntryId>,
 }
@@ -51,7 +51,7 @@ struct SlotLoad {
     /// The latest grant to any process.
     epoch: Epoch,
     /// The numbers of the sets that have been loaded under it.
-    sets: Vec<usize>,
+    sets: Vec<u16>,
 }
 
 impl Backlog {
@@ -115,13 +115,13 @@ impl BacklogState {
     }
 
     /// Returns whether the slot's entries in a set are known.
-    pub(crate) fn is_loaded(&self, slot: Slot, set: usize) -> bool {
+    pub(crate) fn is_loaded(&self, slot: Slot, set: u16) -> bool {
         let load = self.slots.get(&slot);
         load.is_some_and(|load| load.sets.contains(&set))
     }
 
     /// Records that the slot's entries in a set are known, unless the lease has ended.
-    pub(crate) fn mark_loaded(&mut self, slot: Slot, epoch: Epoch, set: usize) {
+    pub(crate) fn mark_loaded(&mut self, slot: Slot, epoch: Epoch, set: u16) {
         if let Some(load) = self.slots.get_mut(&slot).filter(|load| load.epoch == epoch) {
             load.sets.push(set);
             let targets = self.targets.values_mut();
@@ -149,17 +149,17 @@ impl BacklogState {
     }
 
     /// Schedules the removal of an entry from the drives of a set.
-    pub(crate) fn remove_later(&mut self, set: usize, id: QueueEntryId) {
+    pub(crate) fn remove_later(&mut self, set: u16, id: QueueEntryId) {
         self.removals.entry(set).or_default().insert(id);
     }
 
     /// Returns whether [`Self::remove_later`] was called for an entry since the last removals.
-    pub(crate) fn is_being_removed(&self, set: usize, id: &QueueEntryId) -> bool {
+    pub(crate) fn is_being_removed(&self, set: u16, id: &QueueEntryId) -> bool {
         self.removals.get(&set).is_some_and(|ids| ids.contains(id))
     }
 }
 
-impl Pool {
+impl Namespace {
     /// Returns whether this process maintains queue entries on the drives.
     pub(crate) fn uses_queue(&self) -> bool {
         !self.backlog.rules.is_empty()

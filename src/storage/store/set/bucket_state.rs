@@ -10,7 +10,7 @@ use crate::error::{Cause, Error};
 use crate::protocol::write::Versioning;
 use crate::record::location::KeyLocation;
 use crate::set::leaseholder::Lease;
-use crate::set::pool::Pool;
+use crate::set::namespace::Namespace;
 
 /// The error for a change whose bucket was deleted while it was in progress.
 const BUCKET_DELETED: Error = Error::Unavailable(Cause::BucketDeleted);
@@ -49,7 +49,7 @@ pub trait ClusterClock: Send + Sync + 'static {
     fn majority_time(&self) -> Option<Timestamp>;
 }
 
-impl Pool {
+impl Namespace {
     /// Rejects a record that some node of the cluster may be unable to read.
     pub(crate) fn check_format_level(&self, record: &Record) -> Result<(), Error> {
         let level = record.format_level();

@@ -10,7 +10,7 @@ use crate::protocol::parity::ParityLimits;
 use crate::record::metadata::ObjectMetadata;
 use crate::set::ErasureSet;
 
-/// The number of versions that a process tracks per pool.
+/// The number of versions that a process tracks per namespace.
 const TRACKED_VERSIONS_MAX: usize = 50_000;
 
 /// The limits that only the configured parity, or a lower one, satisfies.

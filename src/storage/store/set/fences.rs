@@ -9,7 +9,7 @@ use types::{BucketId, Epoch, ObjectKey, SequenceNumber, Slot, SlotMask};
 
 use crate::error::Error;
 use crate::set::leaseholder::Lease;
-use crate::set::pool::Pool;
+use crate::set::namespace::Namespace;
 use crate::set::{DriveResponses, ErasureSet};
 
 /// How many fences are raised concurrently.
@@ -30,11 +30,14 @@ pub(crate) fn fence_request(fence: Fence) -> RecordsRequest {
 
 /// Raises the fences of `leases` on every drive. Returns each lease with the drives that
 /// acknowledged its fence.
-pub(crate) async fn raise_fences(pool: &Arc<Pool>, leases: Vec<Lease>) -> Vec<(Lease, DriveMask)> {
+pub(crate) async fn raise_fences(
+    namespace: &Arc<Namespace>,
+    leases: Vec<Lease>,
+) -> Vec<(Lease, DriveMask)> {
     let mut raised = Vec::with_capacity(leases.len());
     for batch in leases.chunks(FENCE_CONCURRENCY) {
         let raise = |lease: &Lease| {
-            let (set, lease) = (pool.set(lease.fence.slot), *lease);
+            let (set, lease) = (namespace.set(lease.fence.slot), *lease);
             let request = fence_request(lease.fence);
             let replies = join_all(
                 set.drives
@@ -47,8 +50,8 @@ pub(crate) async fn raise_fences(pool: &Arc<Pool>, leases: Vec<Lease>) -> Vec<(L
             let replies = replies.iter().enumerate();
             let fenced = replies.filter(|(_, reply)| reply.is_ok());
             let fenced: DriveMask = fenced.map(|(drive_index, _)| drive_index).collect();
-            if fenced.len() >= pool.standard.read_quorum() {
-                pool.leaseholder.mark_fence_raised(lease);
+            if fenced.len() >= namespace.standard.read_quorum() {
+                namespace.leaseholder.mark_fence_raised(lease);
             }
             raised.push((lease, fenced));
         }
@@ -93,12 +96,12 @@ pub(crate) async fn raise_fence_on(set: &ErasureSet, drives: DriveMask, fence: F
 
 /// Raises the fence of each held slot on enough drives to deny earlier leaseholders a write quorum,
 /// unless that was already done. Returns the fenced slots.
-pub(crate) async fn fence_earlier_leaseholders(pool: &Arc<Pool>) -> SlotMask {
-    let raised = |lease: &Lease| pool.leaseholder.is_fence_raised(lease);
-    let mut unfenced = pool.leaseholder.leases();
+pub(crate) async fn fence_earlier_leaseholders(namespace: &Arc<Namespace>) -> SlotMask {
+    let raised = |lease: &Lease| namespace.leaseholder.is_fence_raised(lease);
+    let mut unfenced = namespace.leaseholder.leases();
     unfenced.retain(|lease| !raised(lease));
-    raise_fences(pool, unfenced).await;
-    let leases = pool.leaseholder.leases().into_iter();
+    raise_fences(namespace, unfenced).await;
+    let leases = namespace.leaseholder.leases().into_iter();
     leases
         .filter(raised)
         .map(|lease| lease.fence.slot)

@@ -1,4 +1,4 @@
-//! Derives the delay of hedged reads from the measured latency of a pool's drives.
+//! Derives the delay of hedged reads from the measured latency of a namespace's drives.
 //!
 //! A hedged read helps only if other drives are faster. The delay therefore follows the latency
 //! that a majority of the drives has recently reached, and a slow minority does not change it.
@@ -67,7 +67,7 @@ impl Estimator {
     }
 }
 
-/// Measures the reads of one pool, on the runtime's clock.
+/// Measures the reads of one namespace, on the runtime's clock.
 pub(crate) struct HedgeTimer {
     started: Instant,
     estimator: RwLock<Estimator>,

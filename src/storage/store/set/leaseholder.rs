@@ -1,7 +1,8 @@
-//! The leaseholder state of one pool: leases, sequence numbers, key locks and commit
+//! The leaseholder state of one namespace: leases, sequence numbers, key locks and commit
 //! watermarks.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use drive::{CommitWatermark, Fence, RecordKey};
 use parking_lot::Mutex;
@@ -62,6 +63,17 @@ struct LeaseState {
     fence_raised: bool,
     /// The fence under which a heal scan found the slot healthy on all drives.
     verified_fence: Epoch,
+    emptiness: Emptiness,
+}
+
+/// What the relocation passes under one lease know about a slot in its source namespace.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Emptiness {
+    Unknown,
+    /// A pass has started, and no change has been routed here since.
+    Checking,
+    /// A pass found no key. Its report can take effect for as long as the lease lasts.
+    Reported,
 }
 
 /// The local view of one slot.
@@ -78,6 +90,8 @@ struct SlotState {
     held: Option<LeaseState>,
     /// The number of running changes that must not continue under a newer lease.
     pins: usize,
+    /// The number of multipart versions being copied. Each starts again under a newer lease.
+    part_copies: usize,
 }
 
 impl SlotState {
@@ -88,28 +102,22 @@ impl SlotState {
     }
 }
 
-/// The leases of this process in one pool.
+/// The leases of this process in one namespace.
 pub(crate) struct Leaseholder {
     slots: Vec<Mutex<SlotState>>,
-
+    /// Whether another namespace exists. Pins have no effect otherwise.
+    may_relocate: AtomicBool,
     sequence_base: u64,
     locks: KeyLocks,
     dirty: Mutex<Vec<Slot>>,
 }
 
 impl Leaseholder {
-    pub(crate) fn new(deployment: DeploymentId, membership: Epoch) -> Self {
+    pub(crate) fn new(deployment: DeploymentId) -> Self {
         Self {
             sequence_base: sequence_base(deployment),
-
-            slots: (0..Slot::COUNT)
-                .map(|_| {
-                    Mutex::new(SlotState {
-                        membership,
-                        ..SlotState::default()
-                    })
-                })
-                .collect(),
+            may_relocate: AtomicBool::new(false),
+            slots: (0..Slot::COUNT).map(|_| Mutex::default()).collect(),
             locks: KeyLocks::new(),
             dirty: Mutex::new(Vec::new()),
         }
@@ -144,6 +152,7 @@ impl Leaseholder {
             dirty: false,
             fence_raised: false,
             verified_fence: Epoch::default(),
+            emptiness: Emptiness::Unknown,
         };
         self.apply_grant(slot, epoch, Some(state));
     }
@@ -164,12 +173,22 @@ impl Leaseholder {
             state.granted_locally = held.is_some();
             // A pinned slot drops the grant. A new one is requested once the pinned changes have
             // finished.
-            state.held = held.filter(|_| state.pins == 0);
+            state.held = held.filter(|_| state.pins == 0 || !self.may_relocate());
         }
     }
 
-    /// Keeps newer leases on the slot from taking effect until [`Self::unpin`]. Returns `false` if
-    /// this process has no lease.
+    /// Returns whether keys may move to or from another namespace.
+    pub(crate) fn may_relocate(&self) -> bool {
+        self.may_relocate.load(Ordering::SeqCst)
+    }
+
+    /// Sets that. Call it before applying the grants that accompany the change.
+    pub(crate) fn set_may_relocate(&self, may_relocate: bool) {
+        self.may_relocate.store(may_relocate, Ordering::SeqCst);
+    }
+
+    /// Keeps leases under which keys may relocate from taking effect until [`Self::unpin`]. Returns
+    /// `false` if this process has no lease.
     pub(crate) fn pin(&self, slot: Slot) -> bool {
         let state = self.slots.get(slot.index()).map(|state| state.lock());
         let Some(mut state) = state.filter(|state| state.held.is_some()) else {
@@ -190,6 +209,55 @@ impl Leaseholder {
         if let Some(state) = self.slots.get(slot.index()) {
             state.lock().pins -= 1;
         }
+    }
+
+    /// Records that a relocation pass starts to look for the keys of a slot.
+    pub(crate) fn start_emptiness_check(&self, lease: Lease) {
+        self.with_lease(lease.fence.slot, lease.epoch, |held| {
+            if held.emptiness == Emptiness::Unknown {
+                held.emptiness = Emptiness::Checking;
+            }
+        });
+    }
+
+    /// Returns whether that pass may report the slot as empty, and if so rejects further changes.
+    pub(crate) fn confirm_empty(&self, slot: Slot, epoch: Epoch) -> bool {
+        let confirm = |held: &mut LeaseState| {
+            if held.emptiness == Emptiness::Checking {
+                held.emptiness = Emptiness::Reported;
+            }
+            held.emptiness == Emptiness::Reported
+        };
+        self.with_lease(slot, epoch, confirm) == Some(true)
+    }
+
+    /// Permits a change in the source of a relocation, unless the slot was reported as empty.
+    ///
+    /// An interrupted write on a drive that was given up can make the source own a key again. The
+    /// lease is then released, because the next grant either follows the report or voids it.
+    pub(crate) fn permit_source_change(&self, slot: Slot) -> Result<(), Error> {
+        let mut state = self.slots[slot.index()].lock();
+        state
+            .held
+            .take_if(|held| held.emptiness == Emptiness::Reported);
+        state.held.as_mut().ok_or(LEASE_LOST)?.emptiness = Emptiness::Unknown;
+        Ok(())
+    }
+
+    /// Records that the parts of a version are being copied, until [`Self::finish_part_copy`].
+    pub(crate) fn start_part_copy(&self, slot: Slot) {
+        self.slots[slot.index()].lock().part_copies += 1;
+    }
+
+    /// Undoes one [`Self::start_part_copy`].
+    pub(crate) fn finish_part_copy(&self, slot: Slot) {
+        self.slots[slot.index()].lock().part_copies -= 1;
+    }
+
+    /// Returns whether this process holds the lease, and a newer one would discard no copied parts.
+    pub(crate) fn can_renew(&self, slot: Slot) -> bool {
+        let state = self.slots[slot.index()].lock();
+        state.held.is_some() && state.part_copies == 0
     }
 
     /// Returns the last sequence number issued under a lease.

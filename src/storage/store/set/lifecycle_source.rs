@@ -8,7 +8,7 @@ use types::{BucketId, RecordHeader, VersionId};
 use crate::protocol::queue::TargetId;
 use crate::record::location::KeyLocation;
 use crate::record::metadata::ObjectMetadata;
-use crate::set::pool::Pool;
+use crate::set::namespace::Namespace;
 
 /// A change that this process has committed for a lifecycle rule.
 #[derive(Debug, Clone, Copy)]
@@ -53,7 +53,7 @@ pub trait LifecycleSource: Send + Sync + 'static {
     fn record_change(&self, bucket: BucketId, change: LifecycleChange<'_>);
 }
 
-impl Pool {
+impl Namespace {
     /// Returns the source of lifecycle rules, if a key's bucket has remote targets.
     pub(crate) fn replicating_source(
         &self,

@@ -1,411 +1,50 @@
-//! A drive of a pool, behind the checks that keep outdated requests from it (commit rule 12, moves).
+//! A drive as the rows of one namespace use it.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::future::ready;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock};
+use std::ops::Deref;
+use std::sync::Arc;
 
-use bytes::Bytes;
-use drive::{
-    Commit, CommitAck, Discard, Drive, DriveFuture, DriveRecords, Error, Fence, HealWatermarks,
-    Identity, MetaWrite, QueueEntry, QueuePage, QueueRead, QueueScan, QueueWrite, RecordKey,
-    RecordsRequest, Scan, ScanPage, ShardRead, ShardReader, ShardStager, Status, WatermarkUpdate,
-};
-use layout::Layout;
-use parking_lot::Mutex;
-use types::{DataId, DeploymentId, DriveId, Epoch, SequenceNumber, Slot, SlotMask};
+use drive::{Drive, Namespaced, Status};
 
+use crate::set::gate::GatedDrive;
 use crate::set::stragglers::Slowness;
 
-/// The most changes that a [`ChangeLog`] holds. Further ones cause a comparison of all keys.
-const LOGGED_CHANGES_MAX: usize = 50_000;
-const NOT_ATTACHED: &str = "this node has not attached the drive yet";
-const OUTDATED_LAYOUT: &str = "the layout in the cluster state is older than the one on the drives";
-
-/// What requests to the drives of a pool must know of its layout.
-///
-/// A sender that passes these checks has the slot's current row. A drive therefore receives no
-/// request for a slot that it has left, and never reports such a key as absent.
-pub(crate) struct Gate {
-    /// The lowest fence and the membership index of each row.
-    rows: Vec<(AtomicU64, AtomicU64)>,
-    /// The highest of those membership indexes.
-    membership: AtomicU64,
-    /// The revision of the layout in use, and the highest that this node has seen.
-    revision: AtomicU64,
-    newest_revision: AtomicU64,
-}
-
-impl Gate {
-    pub(crate) fn new() -> Self {
-        Self {
-            rows: (0..Slot::COUNT).map(|_| Default::default()).collect(),
-            membership: AtomicU64::new(0),
-            revision: AtomicU64::new(0),
-            newest_revision: AtomicU64::new(0),
-        }
-    }
-
-    pub(crate) fn enforce(&self, layout: &Layout) {
-        for ((fence, membership), row) in self.rows.iter().zip(&layout.rows) {
-            fence.fetch_max(row.fence, Ordering::SeqCst);
-            membership.fetch_max(row.membership, Ordering::SeqCst);
-            self.membership.fetch_max(row.membership, Ordering::SeqCst);
-        }
-        self.revision.store(layout.revision, Ordering::SeqCst);
-        self.require_revision(layout.revision);
-    }
-
-    /// Rejects requests for as long as the layout in use is older than `revision`.
-    pub(crate) fn require_revision(&self, revision: u64) {
-        self.newest_revision.fetch_max(revision, Ordering::SeqCst);
-    }
-
-    /// Starts to reject requests if `revision` is older than the layout in use.
-    pub(crate) fn prepare(&self, revision: u64) {
-        self.revision.fetch_min(revision, Ordering::SeqCst);
-    }
-
-    pub(crate) fn revision(&self) -> u64 {
-        self.revision.load(Ordering::SeqCst)
-    }
-
-    fn check(&self, known: Epoch, required: &AtomicU64) -> Result<(), Error> {
-        if self.newest_revision.load(Ordering::SeqCst) > self.revision() {
-            return Err(Error::Offline(OUTDATED_LAYOUT.into()));
-        }
-        let stored = Epoch::from_u64(required.load(Ordering::SeqCst));
-        if known < stored {
-            Err(Error::Fenced { stored })
-        } else {
-            Ok(())
-        }
-    }
-
-    fn check_fence(&self, fence: Fence) -> Result<(), Error> {
-        self.check(fence.epoch, &self.rows[fence.slot.index()].0)
-    }
-
-    fn check_read(&self, slot: Slot, membership: Epoch) -> Result<(), Error> {
-        self.check(membership, &self.rows[slot.index()].1)
-    }
-}
-
-/// The requests that may have changed one key.
-#[derive(Clone)]
-pub(crate) struct KeyChanges {
-    /// The highest of their fences.
-    pub(crate) fence: Fence,
-    /// The records that they committed. Heal commits a record again to replace its shard.
-    pub(crate) committed: BTreeSet<SequenceNumber>,
-}
-
-/// The keys that have changed on a drive while some of its slots are being copied.
-#[derive(Default)]
-pub(crate) struct ChangeLog {
-    slots: SlotMask,
-    keys: BTreeMap<Arc<RecordKey>, KeyChanges>,
-    len: usize,
-    /// For each slot, the highest fence of a change that did not fit.
-    overflows: BTreeMap<Slot, Epoch>,
-}
-
-impl ChangeLog {
-    pub(crate) fn new(slots: SlotMask) -> Self {
-        Self {
-            slots,
-            ..Self::default()
-        }
-    }
-
-    fn record(
-        &mut self,
-        fence: Fence,
-        record_key: &Arc<RecordKey>,
-        committed: Option<SequenceNumber>,
-    ) {
-        if !self.slots.contains(fence.slot) {
-            return;
-        }
-        if self.len >= LOGGED_CHANGES_MAX {
-            let highest = self.overflows.entry(fence.slot).or_default();
-            *highest = fence.epoch.max(*highest);
-            return;
-        }
-        self.len += 1;
-        let changes = self
-            .keys
-            .entry(Arc::clone(record_key))
-            .or_insert(KeyChanges {
-                fence,
-                committed: BTreeSet::new(),
-            });
-        changes.fence.epoch = fence.epoch.max(changes.fence.epoch);
-        changes.committed.extend(committed);
-    }
-
-    /// Returns the changed keys, and the slots in which others may have changed too.
-    ///
-    /// The drive must have raised the fences of `slots` to `raised`. Changes under such a fence may
-    /// still take effect, and so stay in the log. Other slots are no longer logged.
-    pub(crate) fn take(
-        &mut self,
-        slots: SlotMask,
-        raised: Epoch,
-    ) -> (BTreeMap<Arc<RecordKey>, KeyChanges>, SlotMask) {
-        self.slots = slots;
-        let has_ended = |fence: Fence| fence.epoch < raised || !slots.contains(fence.slot);
-        let taken = (self.keys.clone(), self.overflows.keys().copied().collect());
-        self.keys.retain(|_, changes| !has_ended(changes.fence));
-        self.overflows.retain(|slot, epoch| {
-            !has_ended(Fence {
-                slot: *slot,
-                epoch: *epoch,
-            })
-        });
-        self.len = self
-            .keys
-            .values()
-            .map(|changes| changes.committed.len().max(1))
-            .sum();
-        taken
-    }
-}
-
-/// A drive of a pool. As a [`Drive`], it applies the [`Gate`] and maintains the [`ChangeLog`].
+/// One namespace of a drive. It dereferences to a [`Drive`] whose requests pass the gate.
 pub(crate) struct Member {
     /// The drive's number in the layout.
     pub(crate) number: u16,
-    drive: OnceLock<Arc<dyn Drive>>,
-    gate: Arc<Gate>,
-    pub(crate) changes: Mutex<ChangeLog>,
+    pub(crate) drive: Arc<GatedDrive>,
+    pub(crate) view: Arc<Namespaced>,
     pub(crate) slowness: Slowness,
-    /// The highest log position that the drive has acknowledged.
-    log_position: AtomicU64,
 }
 
 impl Member {
-    /// Creates a member that is offline until [`Self::attach`].
-    pub(crate) fn new(number: u16, gate: &Arc<Gate>) -> Self {
+    pub(crate) fn new(drive: Arc<GatedDrive>, namespace: u16) -> Self {
         Self {
-            number,
-            drive: OnceLock::new(),
-            gate: Arc::clone(gate),
-            changes: Mutex::default(),
+            number: drive.number,
+            view: Arc::new(Namespaced::new(Arc::<GatedDrive>::clone(&drive), namespace)),
+            drive,
             slowness: Slowness::new(),
-            log_position: AtomicU64::new(0),
         }
     }
 
-    /// Supplies the drive, unless the member has one.
-    pub(crate) fn attach(&self, drive: Arc<dyn Drive>) {
-        self.record_log_position(self.drive.get_or_init(|| drive).log_positions().0);
-    }
-
-    /// Returns the drive without the checks.
-    pub(crate) fn unchecked(&self) -> Result<&Arc<dyn Drive>, Error> {
-        self.drive
-            .get()
-            .ok_or_else(|| Error::Offline(NOT_ATTACHED.into()))
-    }
-
-    pub(crate) fn record_log_position(&self, position: u64) {
-        self.log_position.fetch_max(position, Ordering::Relaxed);
-    }
-
-    pub(crate) fn known_log_position(&self) -> u64 {
-        self.log_position.load(Ordering::Relaxed)
+    pub(crate) fn as_drive(&self) -> Arc<dyn Drive> {
+        Arc::<Namespaced>::clone(&self.view)
     }
 
     pub(crate) fn is_offline(&self) -> bool {
-        matches!(self.status(), Status::Offline(_))
+        matches!(self.drive.status(), Status::Offline(_))
     }
 
     /// Returns whether the drive is neither offline nor being rebuilt as a whole.
     pub(crate) fn is_voting(&self) -> bool {
-        !matches!(self.status(), Status::Offline(_) | Status::Rebuilding)
-    }
-
-    fn call<T: Send + 'static>(
-        &self,
-        check: Result<(), Error>,
-        op: impl FnOnce(&dyn Drive) -> DriveFuture<T>,
-    ) -> DriveFuture<T> {
-        match check.and_then(|()| self.unchecked()) {
-            Ok(drive) => op(drive.as_ref()),
-            Err(error) => Box::pin(ready(Err(error))),
-        }
-    }
-
-    /// Runs a read. It is checked again afterwards, because the drive may have been
-    /// released, and its data deleted, while the read was queued.
-    fn read<T: Send + 'static>(
-        &self,
-        check: impl Fn(&Gate) -> Result<(), Error> + Send + 'static,
-        op: impl FnOnce(&dyn Drive) -> DriveFuture<T>,
-    ) -> DriveFuture<T> {
-        let gate = Arc::clone(&self.gate);
-        let response = self.call(check(&gate), op);
-        Box::pin(async move {
-            let response = response.await;
-            check(&gate).and(response)
-        })
+        !matches!(self.drive.status(), Status::Offline(_) | Status::Rebuilding)
     }
 }
 
-impl Drive for Member {
-    fn identity(&self) -> Identity {
-        let unknown = Identity {
-            deployment: DeploymentId::from_bytes([0; 16]),
-            drive: DriveId::from_bytes([0; 16]),
-            pool: 0,
-            set: 0,
-            drive_index: 0,
-        };
-        self.drive.get().map_or(unknown, |drive| drive.identity())
-    }
+impl Deref for Member {
+    type Target = Namespaced;
 
-    fn endpoint(&self) -> String {
-        self.drive
-            .get()
-            .map(|drive| drive.endpoint())
-            .unwrap_or_default()
-    }
-
-    fn status(&self) -> Status {
-        match self.drive.get() {
-            Some(drive) => drive.status(),
-            None => Status::Offline(NOT_ATTACHED.into()),
-        }
-    }
-
-    fn commit(&self, commit: Commit) -> DriveFuture<CommitAck> {
-        self.call(self.gate.check_fence(commit.fence), |drive| {
-            let seq = Some(commit.record.header.seq);
-            self.changes
-                .lock()
-                .record(commit.fence, &commit.record_key, seq);
-            drive.commit(commit)
-        })
-    }
-
-    fn read_records(&self, request: RecordsRequest) -> DriveFuture<DriveRecords> {
-        let RecordsRequest {
-            raise_fence,
-            slot,
-            membership,
-            ..
-        } = request;
-        let op = |drive: &dyn Drive| drive.read_records(request);
-        match raise_fence {
-            Some(fence) => self.read(move |gate| gate.check_fence(fence), op),
-            None => self.read(move |gate| gate.check_read(slot, membership), op),
-        }
-    }
-
-    fn scan(&self, scan: Scan) -> DriveFuture<ScanPage> {
-        let membership = scan.membership;
-        let check = move |gate: &Gate| gate.check(membership, &gate.membership);
-        self.read(check, |drive| drive.scan(scan))
-    }
-
-    fn scan_above(&self, scan: Scan, marks: Arc<HealWatermarks>) -> DriveFuture<ScanPage> {
-        let (slots, membership) = (Arc::clone(&marks), scan.membership);
-        let check = move |gate: &Gate| {
-            slots
-                .iter()
-                .try_for_each(|(slot, _)| gate.check_read(slot, membership))
-        };
-        self.read(check, |drive| drive.scan_above(scan, marks))
-    }
-
-    fn heal_watermarks(&self) -> DriveFuture<HealWatermarks> {
-        self.call(Ok(()), |drive| drive.heal_watermarks())
-    }
-
-    fn mark_committed(&self, update: WatermarkUpdate) {
-        if let Some(drive) = self.drive.get() {
-            drive.mark_committed(update);
-        }
-    }
-
-    fn discard(&self, discard: Discard) -> DriveFuture<()> {
-        self.call(self.gate.check_fence(discard.fence), |drive| {
-            self.changes
-                .lock()
-                .record(discard.fence, &discard.record_key, None);
-            drive.discard(discard)
-        })
-    }
-
-    fn write_queue(&self, write: QueueWrite) -> DriveFuture<()> {
-        let check = write
-            .fence
-            .map_or(Ok(()), |fence| self.gate.check_fence(fence));
-        self.call(check, |drive| drive.write_queue(write))
-    }
-
-    fn scan_queue(&self, scan: QueueScan) -> DriveFuture<QueuePage> {
-        let (gate, fences) = (Arc::clone(&self.gate), Arc::clone(&scan.fences));
-        let page = self.call(Ok(()), |drive| drive.scan_queue(scan));
-        Box::pin(async move {
-            let mut page = page.await?;
-            for fence in fences.iter() {
-                match gate.check_fence(*fence) {
-                    Err(Error::Fenced { .. }) => page.fenced.push(fence.slot),
-                    other => other?,
-                }
-            }
-            Ok(page)
-        })
-    }
-
-    fn read_queue(&self, read: QueueRead) -> DriveFuture<Vec<QueueEntry>> {
-        let (changes, membership) = (read.changes.clone(), read.membership);
-        let check = move |gate: &Gate| {
-            changes
-                .iter()
-                .try_for_each(|change| gate.check_read(change.slot, membership))
-        };
-        self.read(check, |drive| drive.read_queue(read))
-    }
-
-    fn stage(&self, data: DataId, record_key: Arc<RecordKey>) -> DriveFuture<Box<dyn ShardStager>> {
-        self.call(Ok(()), |drive| drive.stage(data, record_key))
-    }
-
-    fn unstage(&self, data: DataId) -> DriveFuture<()> {
-        self.call(Ok(()), |drive| drive.unstage(data))
-    }
-
-    fn read_shards(&self, files: Arc<[DataId]>) -> Box<dyn ShardReader> {
-        match self.unchecked() {
-            Ok(drive) => drive.read_shards(files),
-            Err(error) => Box::new(FailingReader(error)),
-        }
-    }
-
-    fn meta_write(&self, writes: Vec<MetaWrite>) -> DriveFuture<()> {
-        self.call(Ok(()), |drive| drive.meta_write(writes))
-    }
-
-    fn meta_scan(&self, prefix: Bytes) -> DriveFuture<Vec<(Bytes, Bytes)>> {
-        self.call(Ok(()), |drive| drive.meta_scan(prefix))
-    }
-
-    fn log_positions(&self) -> (u64, Vec<(u16, u64)>) {
-        self.drive
-            .get()
-            .map(|drive| drive.log_positions())
-            .unwrap_or_default()
-    }
-}
-
-/// Fails every read with one error.
-pub(super) struct FailingReader(pub(super) Error);
-
-impl ShardReader for FailingReader {
-    fn read(&self, _: ShardRead) -> DriveFuture<Bytes> {
-        Box::pin(ready(Err(self.0.clone())))
+    fn deref(&self) -> &Namespaced {
+        &self.view
     }
 }

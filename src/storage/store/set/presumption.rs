@@ -25,6 +25,10 @@ impl PresumptionDelay {
         self.0.lock().delay = delay;
     }
 
+    pub(crate) fn get(&self) -> Duration {
+        self.0.lock().delay
+    }
+
     /// Records the slots that lack a majority of online drives. A change restarts the delay.
     pub(crate) fn observe(&self, lacking: SlotMask) {
         let mut state = self.0.lock();

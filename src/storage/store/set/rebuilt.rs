@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use types::{DriveId, Epoch, Slot};
 
 use crate::set::member::Member;
-use crate::set::pool::Pool;
+use crate::set::namespace::Namespace;
 
 /// How long an unreadable version may hold back a moved position before the rebuild is repeated. The
 /// cause may have been another drive's outage, or the version may have been deleted since.
@@ -43,7 +43,7 @@ impl RebuiltPosition {
     }
 }
 
-impl Pool {
+impl Namespace {
     /// Returns the current state of this node's positions that are rebuilding.
     pub(crate) fn rebuilding_positions(&self) -> Vec<RebuiltPosition> {
         let table = self.rows.table();

@@ -1,4 +1,4 @@
-//! The rows of a pool as this process knows them.
+//! The rows of a namespace as this process knows them.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -99,6 +99,13 @@ pub(crate) struct Holder {
     pub(crate) slots: SlotMask,
     /// Those of them in which it has yet to be admitted or rebuilt.
     pub(crate) arriving: SlotMask,
+}
+
+impl Holder {
+    /// Returns whether all of its positions count toward the read quorum.
+    pub(crate) fn is_voting(&self) -> bool {
+        self.member.is_voting() && self.arriving.is_empty()
+    }
 }
 
 /// The rows of all slots at one revision.
@@ -248,7 +255,7 @@ fn group_positions(domains: impl Iterator<Item = u32>) -> Vec<DriveMask> {
     groups.into_values().collect()
 }
 
-/// The current [`Table`] of a pool.
+/// The current [`Table`] of a namespace.
 pub(crate) struct Rows {
     table: watch::Sender<Arc<Table>>,
     /// The same rows, with one lock per slot so that requests do not contend.

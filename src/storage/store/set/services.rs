@@ -39,7 +39,7 @@ pub struct StoreServices {
     pub clock: Arc<dyn ClusterClock>,
     /// The lifecycle rules.
     pub lifecycle: Arc<dyn LifecycleSource>,
-    /// Select the queue entries of each change. If empty, heal and pool moves ignore the queue.
+    /// Select the queue entries of each change. If empty, heal and namespace moves ignore the queue.
     pub queue_rules: Vec<Arc<dyn QueueRules>>,
     /// Receives each finished heal attempt.
     pub heal_observer: HealObserver,

@@ -204,10 +204,10 @@ mod tests {
 
     const MS: Duration = Duration::from_millis(1);
 
-    fn new_stragglers(drives: u16) -> Stragglers {
-        let gate = Arc::new(crate::set::member::Gate::new());
-        let new_drive = |number| Arc::new(Member::new(number, &gate));
-        Stragglers::new((0..drives).map(new_drive).collect())
+    fn new_stragglers(count: u16) -> Stragglers {
+        let drives = crate::set::gate::Drives::default();
+        let new_drive = |number| Arc::new(Member::new(drives.get(number), 0));
+        Stragglers::new((0..count).map(new_drive).collect())
     }
 
     async fn write(

@@ -17,7 +17,7 @@ use types::{RecordHeader, RecordKind, Slot};
 use crate::error::Error;
 use crate::protocol::heal::KeyHealReport;
 use crate::set::ErasureSet;
-use crate::set::pool::Pool;
+use crate::set::namespace::Namespace;
 
 /// The limit for each row's worth of drives. Keys that are evicted are left to the heal scan.
 const MAX_TRACKED_KEYS: usize = 10_000;
@@ -67,7 +67,7 @@ struct Inner {
     urgent: Vec<Arc<RecordKey>>,
 }
 
-/// The under-replicated keys of a pool.
+/// The under-replicated keys of a namespace.
 #[derive(Default)]
 pub(crate) struct UnderReplicated(Mutex<Inner>);
 
@@ -222,7 +222,7 @@ impl ErasureSet {
     }
 }
 
-impl Pool {
+impl Namespace {
     /// Returns how many fewer drive failures the weakest tracked version in this process's slots
     /// tolerates than a complete version of the standard class.
     pub(crate) fn missing_shards(self: &Arc<Self>) -> usize {

@@ -320,6 +320,19 @@ impl ExtentSource {
     /// Looks up the version again and returns a reader for the current shards of the same data.
     async fn reopen(&self, verification: Verification) -> Option<ExtentReader> {
         let set = &self.version.set;
+        if let Some(reader) = self.reopen_in(set, verification).await {
+            return Some(reader);
+        }
+        // The key may have relocated.
+        let other = set.other.read().upgrade()?;
+        self.reopen_in(&other.set(set.slot), verification).await
+    }
+
+    async fn reopen_in(
+        &self,
+        set: &Arc<ErasureSet>,
+        verification: Verification,
+    ) -> Option<ExtentReader> {
         let original = &self.version.stored_header;
         let loc = self.version.may_look_up.then_some(&self.version.loc)?;
         let current = set.find(loc, Some(original.version)).await.ok()?;

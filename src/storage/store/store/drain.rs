@@ -65,24 +65,25 @@ impl Store {
     pub(crate) async fn drain_local(&self, bucket: BucketId) -> Result<SlotMask, Error> {
         let deadline = Instant::now() + DRAIN_TIMEOUT;
         let mut held = SlotMask::all();
-        let map = self.pool_map.snapshot();
-        for pool in &self.pools_in_use() {
-            held = held.and(fence_earlier_leaseholders(pool).await);
+        let map = self.namespaces.snapshot();
+        for namespace in &self.namespaces_in_use() {
+            held = held.and(fence_earlier_leaseholders(namespace).await);
         }
         let prefix = bucket.as_u64().to_be_bytes();
         while self.active_writes.has_writes(bucket)
             || self
-                .pools
+                .namespaces
+                .all()
                 .iter()
-                .any(|pool| pool.leaseholder.is_prefix_locked(&prefix))
+                .any(|namespace| namespace.leaseholder.is_prefix_locked(&prefix))
         {
             if Instant::now() > deadline {
                 return Err(DRAIN_TIMED_OUT);
             }
             sleep(POLL_INTERVAL).await;
         }
-        // Another pool may have come into use meanwhile.
-        Ok(if self.pool_map.is_current(&map) {
+        // Another namespace may have come into use meanwhile.
+        Ok(if self.namespaces.is_current(&map) {
             held
         } else {
             SlotMask::default()

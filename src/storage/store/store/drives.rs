@@ -1,19 +1,22 @@
 //! Admits, reattaches and inspects drives, and stores checkpoints on them.
 
+use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use drive::{
-    Drive, DriveRecord, InlineFrames, MetaWrite, RecordKey, RecordsRequest, Status, VersionSelector,
+    Drive, DriveRecord, InlineFrames, MetaWrite, Namespaced, RecordKey, RecordsRequest, Status,
+    VersionSelector,
 };
 use futures_util::future::{BoxFuture, join_all};
-use layout::{Admission, Layout};
+
 use types::{BucketId, Epoch, ObjectKey};
 
 use crate::commit::send_watermarks;
-use crate::error::Error;
+use crate::set::rows::Holder;
+
 use crate::record::location::KeyLocation;
 use crate::record::metadata::ObjectMetadata;
 use crate::set::fences::raise_drive_fences;
@@ -22,8 +25,8 @@ use crate::store::Store;
 /// One drive's records of a key.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DriveInspection {
-    /// The pool, and the number of the drive in it.
-    pub drive: (u16, u16),
+    /// The number of the drive. It can appear twice during a change of width.
+    pub drive: u16,
     /// A description of each record, without object data, or the drive's error.
     pub records: Result<Vec<String>, String>,
 }
@@ -31,98 +34,81 @@ pub struct DriveInspection {
 impl Store {
     /// Returns the number of offline drives that hold a position.
     pub fn offline_drive_count(&self) -> usize {
-        self.pools.iter().map(|pool| pool.offline_drives()).sum()
+        self.count_holders(|holder| holder.member.is_offline())
     }
 
     /// Returns the number of drives with a position that is offline or rebuilding.
     pub fn non_voting_drive_count(&self) -> usize {
-        self.pools.iter().map(|pool| pool.non_voting_drives()).sum()
+        self.count_holders(|holder| !holder.is_voting())
     }
 
-    /// Returns the numbers of this process's pools.
-    pub fn pool_ids(&self) -> Vec<u16> {
-        self.pools.iter().map(|pool| pool.id).collect()
-    }
-
-    /// Returns the ID of each partition: `pool << 16 | index in the pool`. A partition is a group of
-    /// slots that one node scrubs or scans for lifecycle rules.
-    pub fn partition_ids(&self) -> Vec<usize> {
-        self.pools
+    /// Counts the distinct drives with a position that satisfy `predicate`.
+    fn count_holders(&self, predicate: impl Fn(&&Holder) -> bool) -> usize {
+        let tables = Vec::from_iter(
+            self.namespaces
+                .all()
+                .iter()
+                .map(|namespace| namespace.rows.table()),
+        );
+        let holders = tables
             .iter()
-            .flat_map(|pool| pool.partition_ids())
+            .flat_map(|table| table.holders())
+            .filter(predicate);
+        BTreeSet::from_iter(holders.map(|holder| holder.member.number)).len()
+    }
+
+    /// Returns the ID of each partition of a namespace: `namespace << 16 | index`. A partition is a
+    /// group of slots that one node scrubs or scans for lifecycle rules.
+    pub fn partition_ids(&self, namespace: u16) -> Vec<usize> {
+        self.namespace(namespace)
+            .iter()
+            .flat_map(|namespace| namespace.partition_ids())
             .collect()
     }
 
-    /// Like [`Self::partition_ids`], without the pools that cannot contain data.
+    /// Returns the [`Self::partition_ids`] of all namespaces that can contain data.
     pub fn used_partition_ids(&self) -> Vec<usize> {
-        self.pools_in_use()
+        self.namespaces_in_use()
             .iter()
-            .flat_map(|pool| pool.partition_ids())
+            .flat_map(|namespace| namespace.partition_ids())
             .collect()
     }
 
-    /// Returns the number of slots in which the drive at `(pool, set, index)` holds a position.
-    pub fn slots_on_drive(&self, (pool, set, index): (u16, u16, u8)) -> usize {
-        self.pool(pool).map_or(0, |pool| {
-            let number = usize::from(set) * pool.width() + usize::from(index);
-            pool.rows
-                .table()
-                .drives
-                .get(number)
-                .map_or(0, |holder| holder.slots.len())
-        })
+    /// Returns the number of slots in which a drive holds a position.
+    pub fn slots_on_drive(&self, number: u16) -> usize {
+        let parts = self.parts_in_use().into_iter();
+        let own = parts.filter_map(|part| {
+            Some(
+                part.slots.and(
+                    part.namespace
+                        .rows
+                        .table()
+                        .drives
+                        .get(usize::from(number))?
+                        .slots,
+                ),
+            )
+        });
+        own.reduce(types::SlotMask::or)
+            .map_or(0, |slots| slots.len())
     }
 
     /// Supplies a drive that was added at runtime. Repeated calls have no effect.
-    pub fn attach_drive(&self, pool: u16, number: u16, drive: Arc<dyn Drive>) {
-        if let Ok(pool) = self.pool(pool) {
-            pool.member(number).attach(drive);
-        }
+    pub fn attach_drive(&self, number: u16, drive: Arc<dyn Drive>) {
+        self.shared.drives.get(number).attach(drive);
     }
 
     /// Returns a local drive in the only form in which other nodes may use it. It rejects requests
     /// from outdated rows, and records changes during a move (commit rule 12, moves).
-    pub fn export_drive(&self, pool: u16, number: u16) -> Option<Arc<dyn Drive>> {
-        Some(self.pool(pool).ok()?.member(number))
+    pub fn export_drive(&self, number: u16) -> Arc<dyn Drive> {
+        self.shared.drives.get(number)
     }
 
-    /// Applies the layouts of pools, each with the admissions of its drives.
-    ///
-    /// `apply_grants` must apply the leases of the same cluster state. It runs after requests have
-    /// switched to the new rows, because a new lease must not reach the old ones. It runs before
-    /// fences rise, because that would revive a lease that has ended.
-    pub fn apply_layouts(
-        &self,
-        layouts: &[(u16, &Layout, Vec<Admission>)],
-        apply_grants: impl FnOnce(),
-    ) {
-        let known = || {
-            layouts.iter().filter_map(|(id, layout, admissions)| {
-                Some((
-                    self.pool(*id)
-                        .ok()
-                        .filter(|pool| pool.width() == usize::from(layout.width))?,
-                    layout,
-                    admissions,
-                ))
-            })
-        };
-        known().for_each(|(pool, layout, _)| pool.route_by(layout));
-        apply_grants();
-        for (pool, layout, admissions) in known() {
-            for (slot, row) in layout.slots() {
-                pool.leaseholder
-                    .admit(slot, Epoch::from_u64(row.effective_fence(admissions)));
-            }
-            pool.gate.enforce(layout);
-        }
-    }
-
-    /// Makes listings fail instead of presuming an undecidable record, for `delay` after a pool lost
+    /// Makes listings fail instead of presuming an undecidable record, for `delay` after a row lost
     /// or regained its majority of online drives (decision 0053).
     pub fn delay_presumed_listings(&self, delay: Duration) {
-        for pool in &self.pools {
-            pool.presumption_delay.set(delay);
+        for namespace in &self.namespaces.all() {
+            namespace.presumption_delay.set(delay);
         }
     }
 
@@ -135,8 +121,8 @@ impl Store {
                 value: Some(value.into()),
             };
             // The remaining space of a full drive is reserved for essential data.
-            let drives = self.pools.iter().flat_map(|pool| pool.members());
-            let drives = drives.filter(|drive| drive.status() != Status::Full);
+            let drives = self.shared.drives.all();
+            let drives = drives.iter().filter(|drive| drive.status() != Status::Full);
             let replies = drives.map(|drive| drive.meta_write(vec![write.clone()]));
             let results = join_all(replies).await;
             for error in results.iter().filter_map(|result| result.as_ref().err()) {
@@ -150,7 +136,7 @@ impl Store {
     pub fn load_checkpoint_copies<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Vec<Bytes>> {
         Box::pin(async move {
             let mut values = Vec::new();
-            for drive in self.pools.iter().flat_map(|pool| pool.members()) {
+            for drive in self.shared.drives.all() {
                 let found = drive
                     .meta_scan(Bytes::copy_from_slice(name.as_bytes()))
                     .await;
@@ -166,21 +152,24 @@ impl Store {
     /// Call it before the drives close: a record that is not marked committed needs a write quorum
     /// of drives to be read.
     pub fn flush_watermarks(&self) {
-        self.pools.iter().for_each(|pool| send_watermarks(pool));
+        self.namespaces
+            .all()
+            .iter()
+            .for_each(|namespace| send_watermarks(namespace));
     }
 
     /// Applies a drive admission, whose Raft entry is the new membership index of the drive's rows.
     ///
     /// An empty or damaged drive is rebuilt under this index before it counts toward quorum (commit
     /// rule 10, drive admission). All earlier grants and layouts must already have been applied.
-    pub fn admit_drive(&self, pool: u16, drive: u16, membership: Epoch) {
-        if let Ok(pool) = self.pool(pool)
-            && let Some(holder) = pool.rows.table().drives.get(usize::from(drive))
-        {
-            holder
-                .slots
-                .iter()
-                .for_each(|slot| pool.leaseholder.admit(slot, membership));
+    pub fn admit_drive(&self, drive: u16, membership: Epoch) {
+        for namespace in self.namespaces.all() {
+            if let Some(holder) = namespace.rows.table().drives.get(usize::from(drive)) {
+                holder
+                    .slots
+                    .iter()
+                    .for_each(|slot| namespace.leaseholder.admit(slot, membership));
+            }
         }
     }
 
@@ -192,56 +181,58 @@ impl Store {
     /// # Errors
     ///
     /// The drive's error if a fence cannot be raised.
-    pub fn fence_admitted_drive<'a>(
-        &'a self,
-        drive: &'a dyn Drive,
+    pub fn fence_admitted_drive(
+        &self,
+        drive: Arc<dyn Drive>,
         membership: Epoch,
-    ) -> BoxFuture<'a, Result<(), drive::Error>> {
-        Box::pin(raise_drive_fences(drive, membership))
+    ) -> BoxFuture<'_, Result<(), drive::Error>> {
+        Box::pin(async move {
+            for namespace in self.namespaces.all() {
+                raise_drive_fences(
+                    &Namespaced::new(Arc::clone(&drive), namespace.id),
+                    membership,
+                )
+                .await?;
+            }
+            Ok(())
+        })
     }
 
     /// Returns the highest log position that a drive is known to have reached. A drive that returns
     /// with a lower one has lost acknowledged writes.
-    pub fn known_log_position(&self, pool: u16, drive: u16) -> u64 {
-        self.pool(pool).map_or(0, |pool| {
-            let member = pool.member(drive);
-            pool.merge_peer_log_positions();
-            member.known_log_position()
-        })
+    pub fn known_log_position(&self, drive: u16) -> u64 {
+        let drive = self.shared.drives.get(drive);
+        self.shared.drives.merge_peer_log_positions();
+        drive.known_log_position()
     }
 
     /// Handles the return of an offline drive by requesting a heal scan for the writes that it
     /// missed.
-    pub fn on_drive_reattached(&self, pool: u16, drive: u16) {
-        if let Ok(pool) = self.pool(pool) {
-            let member = pool.member(drive);
-            member.record_log_position(member.log_positions().0);
-            pool.merge_peer_log_positions();
-            // Even after a short outage, heal queue entries from that time may have been dropped.
-            pool.heal_queue.request_scan();
+    pub fn on_drive_reattached(&self, drive: u16) {
+        let drive = self.shared.drives.get(drive);
+        drive.record_log_position(drive.log_positions().0);
+        self.shared.drives.merge_peer_log_positions();
+        // Even after a short outage, heal queue entries from that time may have been dropped.
+        for namespace in self.namespaces.all() {
+            namespace.heal_queue.request_scan();
         }
     }
 
     /// Returns every drive's records of a key, without recovering or healing anything.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::Unavailable`] if this node lacks the key's pool. Drive errors are part of the
-    /// result.
     pub fn inspect<'a>(
         &'a self,
         bucket: BucketId,
         key: &'a ObjectKey,
-    ) -> BoxFuture<'a, Result<Vec<DriveInspection>, Error>> {
+    ) -> BoxFuture<'a, Vec<DriveInspection>> {
         Box::pin(async move {
             let location = placement::locate(self.deployment, bucket, key);
             let loc = KeyLocation::new(RecordKey::object(bucket, key), &location, 0);
-            let (set, target) = self.candidate_sets(&location)?;
+            let (set, target) = self.candidate_sets(&location);
             let queries = [Some(set), target].into_iter().flatten().flat_map(|set| {
                 Vec::from_iter(
                     set.drives
                         .iter()
-                        .map(|drive| ((set.id, drive.member().number), drive.clone())),
+                        .map(|drive| (drive.member().number, drive.clone())),
                 )
             });
             let queries = queries.map(|(position, drive)| {
@@ -262,7 +253,7 @@ impl Store {
                     }
                 }
             });
-            Ok(join_all(queries).await)
+            join_all(queries).await
         })
     }
 }

@@ -19,7 +19,7 @@ use crate::protocol::UNEXPECTED_MESSAGE;
 use crate::protocol::messages::{ExpiryWindow, ForwardedResponse, KeyOp};
 use crate::protocol::write::Versioning;
 use crate::record::location::KeyLocation;
-use crate::set::pool::PoolPart;
+use crate::set::namespace::Partition;
 use crate::set::{DriveResponses, ErasureSet};
 use crate::store::Store;
 use crate::store::multipart::listing::UploadsRequest;
@@ -216,8 +216,9 @@ impl<'a> Expirer<'a> {
     /// Returns `None` if too few nodes are online.
     pub fn clock(self) -> Option<Clock> {
         self.store
-            .pools
-            .first()?
+            .namespaces
+            .snapshot()
+            .owner
             .set(Slot::new(0))
             .lifecycle_clock()
     }
@@ -227,11 +228,12 @@ impl<'a> Expirer<'a> {
     /// Each belongs to the leaseholder of one fixed slot, so it has one scanner, and another
     /// node takes over after a failure.
     pub fn assigned_sets(self) -> Vec<usize> {
-        let pools = self.store.pools_in_use().into_iter();
-        pools
-            .flat_map(|pool| {
-                pool.partition_ids()
-                    .filter(move |id| pool.leaseholder.holds(scanner_slot(*id)))
+        let namespaces = self.store.namespaces_in_use().into_iter();
+        namespaces
+            .flat_map(|namespace| {
+                namespace
+                    .partition_ids()
+                    .filter(move |id| namespace.leaseholder.holds(scanner_slot(*id)))
             })
             .collect()
     }
@@ -266,14 +268,14 @@ impl<'a> Expirer<'a> {
     async fn list_sets<T, F>(
         self,
         scan: &ExpiryScan,
-        list: impl Fn(Vec<PoolPart>) -> F,
+        list: impl Fn(Vec<Partition>) -> F,
     ) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,
     {
         match scan.set {
             Some(id) => list(vec![self.store.partition(id)?]).await,
-            None => self.store.list_across_pools(list).await,
+            None => self.store.list_across_namespaces(list).await,
         }
     }
 
@@ -426,8 +428,8 @@ impl<'a> Expirer<'a> {
 /// Returns the slot whose leaseholder scans a set. The stride is near the golden section of the
 /// slots, so that consecutive sets get different nodes.
 fn scanner_slot(partition: usize) -> Slot {
-    let pool = partition >> 16;
+    let namespace = partition >> 16;
     let index = partition & 0xffff;
-    let slot = (pool * 101 + index) * 633 % usize::from(Slot::COUNT);
+    let slot = (namespace * 101 + index) * 633 % usize::from(Slot::COUNT);
     Slot::new(slot as u16)
 }

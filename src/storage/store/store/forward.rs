@@ -34,8 +34,8 @@ use crate::store::drain::BucketWriteGuard;
 const LEASEHOLDER_TIMEOUT: Duration = Duration::from_secs(5);
 /// The delay between two attempts.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
-/// The write's shards were staged in a pool that does not own the key.
-const WRONG_POOL: Error = Error::Unavailable(Cause::KeyRelocated);
+/// The write's shards were staged in a namespace that does not own the key.
+const WRONG_NAMESPACE: Error = Error::Unavailable(Cause::KeyRelocated);
 /// The outcome is unknown: the request may have been executed.
 const NO_RESPONSE: Error = Error::Unavailable(Cause::LeaseholderUnreachable);
 
@@ -78,7 +78,8 @@ impl ErasureSet {
     /// Encodes an operation on a key of this set.
     fn encode_request(&self, loc: &KeyLocation, op: &KeyOp) -> ForwardRequest {
         let request = ForwardedRequest::KeyOp {
-            set: self.id.into(),
+            namespace: self.id,
+            may_relocate: self.leaseholder.may_relocate(),
             record_key: Arc::clone(&loc.record_key),
             op: op.clone(),
         };
@@ -221,8 +222,8 @@ impl Store {
             let _guard =
                 written_bucket(&loc.record_key, &op).map(|bucket| self.start_bucket_write(bucket));
             loop {
-                let response = if set.leaseholder.holds(loc.slot) {
-                    Box::pin(self.execute(set.number, &loc.record_key, &op)).await
+                let response = if self.holds_lease(loc.slot) {
+                    Box::pin(self.execute(set.id, &loc.record_key, &op)).await
                 } else {
                     set.forward(loc.slot, set.encode_request(loc, &op)).await
                 };
@@ -258,13 +259,22 @@ impl Store {
         } = incoming;
         let response: ForwardResult = match request {
             Some(ForwardedRequest::KeyOp {
-                set,
+                namespace,
+                may_relocate,
                 record_key,
                 op,
-            }) => match self.pool(set) {
-                Ok(pool) => self.execute(pool.number, &record_key, &op).await,
-                Err(_) => Err(UNEXPECTED_MESSAGE),
-            },
+            }) => {
+                let map = self.namespaces.snapshot();
+                let response = self.execute(namespace, &record_key, &op).await;
+                // The sender would take a key that has relocated for absent.
+                let is_sender_behind =
+                    !may_relocate && (map.other.is_some() || !self.namespaces.is_current(&map));
+                if is_sender_behind && op.targets_specific_set() {
+                    Err(NOT_LEASEHOLDER)
+                } else {
+                    response
+                }
+            }
             Some(ForwardedRequest::Drain(bucket)) => self
                 .drain_local(bucket)
                 .await
@@ -272,9 +282,9 @@ impl Store {
             Some(ForwardedRequest::ListUnhealedKeys(start)) => Ok(ForwardedResponse::UnhealedKeys(
                 self.healer().local_unhealed_keys(&start),
             )),
-            Some(ForwardedRequest::RepairQueue(pool)) => match self.pool(pool) {
-                Ok(pool) => Ok(ForwardedResponse::QueueCoverage(
-                    Box::pin(repair_queue(pool, &self.queue)).await,
+            Some(ForwardedRequest::RepairQueue(namespace)) => match self.namespace(namespace) {
+                Ok(namespace) => Ok(ForwardedResponse::QueueCoverage(
+                    Box::pin(repair_queue(&namespace, &self.queue)).await,
                 )),
                 Err(error) => Err(error),
             },
@@ -301,18 +311,14 @@ impl Store {
 
     async fn execute(
         &self,
-        number: usize,
+        namespace: u16,
         record_key: &Arc<RecordKey>,
         op: &KeyOp,
     ) -> ForwardResult {
         let located = locate_record(self.deployment, record_key);
         let (bucket, key, location) = located.ok_or(Error::Damaged)?;
         if op.targets_specific_set() {
-            let set = self
-                .pools
-                .get(number)
-                .ok_or(UNEXPECTED_MESSAGE)?
-                .set(location.slot);
+            let set = self.namespace(namespace)?.set(location.slot);
             return if set.leaseholder.holds(location.slot) {
                 set.execute(record_key, op).await
             } else {
@@ -320,8 +326,8 @@ impl Store {
             };
         }
         let permit = self.acquire_write_permit(bucket, &key, location).await?;
-        if permit.set.number != number && op.has_staged_files() {
-            return Err(WRONG_POOL);
+        if permit.set.id != namespace && op.has_staged_files() {
+            return Err(WRONG_NAMESPACE);
         }
         permit.set.execute(record_key, op).await
     }

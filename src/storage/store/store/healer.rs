@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drive::{KeySpace, RecordKey};
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, select, select_all};
 use layout::PositionState;
 use proto::Convert;
 use types::{BucketId, ObjectKey, SlotMask};
@@ -22,7 +22,7 @@ use crate::protocol::heal::{DamagedVersion, HealDepth, KeyHealReport, Resolution
 use crate::protocol::messages::{ForwardedRequest, ForwardedResponse, KeyOp};
 use crate::record::location::locate_record;
 use crate::set::heal_queue::QueuedHeal;
-use crate::set::pool::Pool;
+use crate::set::namespace::Namespace;
 use crate::set::unhealed::{decode_entry, encode_checkpoint};
 use crate::store::Store;
 
@@ -32,7 +32,7 @@ const HEAL_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The maximum number of keys that one call of [`Healer::unhealed_keys`] returns.
 const UNHEALED_PAGE_LEN: usize = 64;
 /// The checkpoint that persists the unhealed keys. Each entry is
-/// `pool (4) ‖ length (2) ‖ record key`, big endian.
+/// `namespace (4) ‖ length (2) ‖ record key`, big endian.
 const UNHEALED_CHECKPOINT: &str = "store/unhealed";
 
 /// Keys in index order: by bucket ID, then by name.
@@ -48,24 +48,28 @@ impl<'a> Healer<'a> {
     /// Returns the number of keys that are queued for heal or being healed.
     pub fn queue_len(self) -> usize {
         self.store
-            .pools
+            .namespaces
+            .all()
             .iter()
-            .map(|pool| pool.heal_queue.len())
+            .map(|namespace| namespace.heal_queue.len())
             .sum()
     }
 
     /// Returns whether no drive is offline or rebuilding.
     pub fn has_all_drives(self) -> bool {
-        let pools = self.store.pools_in_use();
-        pools.iter().all(|pool| pool.non_voting_drives() == 0)
+        let namespaces = self.store.namespaces_in_use();
+        namespaces
+            .iter()
+            .all(|namespace| namespace.non_voting_drives() == 0)
     }
 
     /// Returns whether heal work is pending, a drive is offline or a slot is unverified, regardless
     /// of the result of the last heal scan.
     pub fn is_degraded(self) -> bool {
-        let is_degraded =
-            |pool: &Arc<Pool>| pool.heal_queue.has_pending_work() || pool.offline_drives() > 0;
-        self.store.pools_in_use().iter().any(is_degraded) || !self.all_slots_verified()
+        let is_degraded = |namespace: &Arc<Namespace>| {
+            namespace.heal_queue.has_pending_work() || namespace.offline_drives() > 0
+        };
+        self.store.namespaces_in_use().iter().any(is_degraded) || !self.all_slots_verified()
     }
 
     /// Returns whether a heal scan has found every slot healthy since it was granted to this
@@ -74,17 +78,18 @@ impl<'a> Healer<'a> {
     /// Until then, keys that the previous leaseholder had queued for heal or was committing may be
     /// degraded.
     pub fn all_slots_verified(self) -> bool {
-        let used = self.store.pools_in_use();
+        let used = self.store.namespaces_in_use();
         used.iter()
-            .all(|pool| pool.leaseholder.all_slots_verified())
+            .all(|namespace| namespace.leaseholder.all_slots_verified())
     }
 
     /// Makes [`Self::all_slots_verified`] false until heal scans have found every slot healthy again.
     pub fn reverify_slots(self) {
         self.store
-            .pools
+            .namespaces
+            .all()
             .iter()
-            .for_each(|pool| pool.leaseholder.clear_verified());
+            .for_each(|namespace| namespace.leaseholder.clear_verified());
     }
 
     /// Heals all versions of one object.
@@ -121,16 +126,21 @@ impl<'a> Healer<'a> {
     /// Waits until a key is queued for heal.
     pub fn wait_for_work(self) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            let has_work = |pool: &Arc<Pool>| {
-                pool.heal_queue.has_queued() || pool.under_replicated.any_urgent()
+            let has_work = |namespace: &Arc<Namespace>| {
+                namespace.heal_queue.has_queued() || namespace.under_replicated.any_urgent()
             };
-            while !self.store.pools.iter().any(has_work) {
-                let notifications = self
-                    .store
-                    .pools
-                    .iter()
-                    .map(|pool| Box::pin(pool.heal_queue.notified()));
-                futures_util::future::select_all(notifications).await;
+            let namespaces = &self.store.namespaces;
+            loop {
+                let map = namespaces.snapshot();
+                if map.iter().any(has_work) {
+                    return;
+                }
+                let notifications = select_all(
+                    map.iter()
+                        .map(|namespace| Box::pin(namespace.heal_queue.notified())),
+                );
+                let changed = namespaces.wait_until(|current| !Arc::ptr_eq(current, &map));
+                select(notifications, Box::pin(changed)).await;
             }
         })
     }
@@ -139,27 +149,30 @@ impl<'a> Healer<'a> {
     /// fully healed now is left to a heal scan.
     pub fn heal_next(self) -> BoxFuture<'a, Option<Result<KeyHealReport, Error>>> {
         Box::pin(async move {
-            for pool in &self.store.pools {
-                if let Some((record_key, slot)) = pool.under_replicated.take_urgent() {
+            for namespace in &self.store.namespaces.all() {
+                if let Some((record_key, slot)) = namespace.under_replicated.take_urgent() {
                     return Some(
-                        heal_tracked(&pool.set(slot), &record_key, slot, HealDepth::Records).await,
+                        heal_tracked(&namespace.set(slot), &record_key, slot, HealDepth::Records)
+                            .await,
                     );
                 }
             }
-            for pool in &self.store.pools {
-                while let Some((hint, depth)) = pool.heal_queue.pop() {
+            for namespace in &self.store.namespaces.all() {
+                while let Some((hint, depth)) = namespace.heal_queue.pop() {
                     let QueuedHeal {
                         record_key, slot, ..
                     } = &hint;
                     // An offline drive cannot receive its missing record until it returns.
-                    if depth == HealDepth::Records && pool.set(*slot).offline_count() > 0 {
-                        pool.heal_queue.request_scan();
+                    if depth == HealDepth::Records && namespace.set(*slot).offline_count() > 0 {
+                        namespace.heal_queue.request_scan();
                         continue;
                     }
-                    let report = heal_tracked(&pool.set(*slot), record_key, *slot, depth).await;
-                    let is_remote = !pool.leaseholder.holds(*slot);
+                    let report =
+                        heal_tracked(&namespace.set(*slot), record_key, *slot, depth).await;
+                    let is_remote = !namespace.leaseholder.holds(*slot);
                     if is_remote && depth == HealDepth::Shards {
-                        pool.set(*slot)
+                        namespace
+                            .set(*slot)
                             .record_remote_heal_result(record_key, &report);
                     }
                     match &report {
@@ -168,9 +181,9 @@ impl<'a> Healer<'a> {
                             // Requeue it, because the local heal scan skips the slots of other
                             // nodes.
                             tokio::time::sleep(HEAL_RETRY_DELAY).await;
-                            pool.heal_queue.push(record_key, *slot, depth);
+                            namespace.heal_queue.push(record_key, *slot, depth);
                         }
-                        _ => pool.heal_queue.request_scan(),
+                        _ => namespace.heal_queue.request_scan(),
                     }
                     return Some(report);
                 }
@@ -185,11 +198,15 @@ impl<'a> Healer<'a> {
     pub fn take_scan_due(self) -> bool {
         let due = self
             .store
-            .pools
-            .iter()
-            .filter(|pool| pool.heal_queue.take_scan_request());
-        let used = self.store.pools_in_use();
-        due.count() > 0 || used.iter().any(|pool| pool.leaseholder.is_heal_scan_due())
+            .namespaces
+            .all()
+            .into_iter()
+            .filter(|namespace| namespace.heal_queue.take_scan_request());
+        let used = self.store.namespaces_in_use();
+        due.count() > 0
+            || used
+                .iter()
+                .any(|namespace| namespace.leaseholder.is_heal_scan_due())
     }
 
     /// Creates a scan that compares every key in the slots that this process holds.
@@ -197,12 +214,10 @@ impl<'a> Healer<'a> {
     /// A scan that resumes from the `position` of an earlier one repairs keys, but is never complete.
     pub fn scan(self, position: Option<&[u8]>) -> HealScan {
         let store = self.store;
-        let used = store.pools_in_use();
-        let needed = used.iter().map(|pool| pool.number).collect();
         HealScan::new(
             store.deployment,
-            &store.pools,
-            needed,
+            store.namespaces_in_use(),
+            &store.namespaces,
             &store.queue,
             position,
         )
@@ -222,35 +237,32 @@ impl<'a> Healer<'a> {
         Some(Scrub::new(self.store.partition(partition).ok()?, position))
     }
 
-    /// Returns the number of offline drives that hold a position in a pool.
-    pub fn offline_drives_in(self, pool: u16) -> usize {
+    /// Returns the number of offline drives that hold a position in a namespace.
+    pub fn offline_drives_in(self, namespace: u16) -> usize {
         self.store
-            .pool(pool)
-            .map_or(0, |pool| pool.offline_drives())
+            .namespace(namespace)
+            .map_or(0, |namespace| namespace.offline_drives())
     }
 
-    /// Returns whether this node has a position in the pool whose rebuild is not complete.
-    pub fn needs_rebuild(self, pool: u16) -> bool {
+    /// Returns whether this node has a position in the namespace whose rebuild is not complete.
+    pub fn needs_rebuild(self, namespace: u16) -> bool {
         self.store
-            .pool(pool)
-            .is_ok_and(|pool| !pool.rebuild_status().1.is_empty())
+            .namespace(namespace)
+            .is_ok_and(|namespace| !namespace.rebuild_status().1.is_empty())
     }
 
     /// Returns the number of slots in which this node has a rebuilding position.
-    pub fn rebuilding_slots(self, pool: u16) -> usize {
-        let positions = self
-            .store
-            .pool(pool)
-            .into_iter()
-            .flat_map(|pool| pool.rebuilding_positions());
+    pub fn rebuilding_slots(self) -> usize {
+        let namespaces = self.store.namespaces.all().into_iter();
+        let positions = namespaces.flat_map(|namespace| namespace.rebuilding_positions());
         SlotMask::from_iter(positions.map(|position| position.slot)).len()
     }
 
     /// Creates the rebuild of those positions. It resumes from the `position` of an earlier rebuild,
     /// if one is given.
-    pub fn rebuild(self, pool: u16, position: Option<&[u8]>) -> Option<Rebuild> {
+    pub fn rebuild(self, namespace: u16, position: Option<&[u8]>) -> Option<Rebuild> {
         Some(Rebuild::new(
-            self.store.pool(pool).ok()?,
+            &self.store.namespace(namespace).ok()?,
             &self.store.queue,
             position,
         ))
@@ -259,8 +271,18 @@ impl<'a> Healer<'a> {
     /// Returns this node's drives whose rebuild is complete. They may count toward quorum (commit
     /// rule 10, drive admission).
     pub fn verified_drives(self) -> Vec<VerifiedDrive> {
-        let pools = self.store.pools.iter();
-        pools.flat_map(|pool| verified_drives(pool)).collect()
+        let map = self.store.namespaces.snapshot();
+        let mut verified = verified_drives(&map.owner);
+        if let Some(other) = map.other.as_deref().map(verified_drives) {
+            verified.retain_mut(|result| {
+                let same = other.iter().find(|other| other.drive == result.drive);
+                same.inspect(|same| {
+                    result.membership_epoch = result.membership_epoch.max(same.membership_epoch)
+                })
+                .is_some()
+            });
+        }
+        verified
     }
 
     /// Returns the next keys that heal could not repair, on any live node. Empty at the end.
@@ -292,8 +314,9 @@ impl<'a> Healer<'a> {
     }
 
     pub(crate) fn local_unhealed_keys(self, start: &[u8]) -> Vec<Arc<RecordKey>> {
-        let pools = self.store.pools.iter();
-        let all = pools.flat_map(|pool| pool.unhealed.objects_from(start, UNHEALED_PAGE_LEN));
+        let namespaces = self.store.namespaces.all().into_iter();
+        let all = namespaces
+            .flat_map(|namespace| namespace.unhealed.objects_from(start, UNHEALED_PAGE_LEN));
         let sorted: BTreeSet<_> = all.map(Arc::new).collect();
         sorted.into_iter().take(UNHEALED_PAGE_LEN).collect()
     }
@@ -333,44 +356,51 @@ impl<'a> Healer<'a> {
     /// Returns whether stopping some drives would make a version that this process committed
     /// unreadable, and prioritises the heal of such versions.
     ///
-    /// `is_stopping` receives a pool and a drive number.
-    pub fn depends_on_drives(self, is_stopping: impl Fn(u16, u16) -> bool) -> bool {
-        let depends = |pool: &&Arc<Pool>| {
+    /// `is_stopping` receives a drive number.
+    pub fn depends_on_drives(self, is_stopping: impl Fn(u16) -> bool) -> bool {
+        let depends = |namespace: &&Arc<Namespace>| {
             let remaining = |slot| {
-                pool.rows.row(slot).select(|state, member| {
+                namespace.rows.row(slot).select(|state, member| {
                     state != PositionState::Vacant
                         && !member.is_offline()
-                        && !is_stopping(pool.id, member.number)
+                        && !is_stopping(member.number)
                 })
             };
-            pool.prioritize_heal(|state| !state.is_readable_from(remaining(state.slot)))
+            namespace.prioritize_heal(|state| !state.is_readable_from(remaining(state.slot)))
         };
-        self.store.pools_in_use().iter().filter(depends).count() > 0
+        self.store
+            .namespaces_in_use()
+            .iter()
+            .filter(depends)
+            .count()
+            > 0
     }
 
     /// Returns whether any under-replicated version can be healed now, and prioritises it. A
     /// process should wait for these before it exits, because no other node tracks them.
     pub fn has_under_replicated(self) -> bool {
-        self.depends_on_drives(|_, _| true)
+        self.depends_on_drives(|_| true)
     }
 
-    /// Returns for each pool how many fewer drive failures its weakest version tolerates than a
+    /// Returns how many fewer drive failures the weakest version tolerates than a
     /// complete one, as far as this process's writes and heal scans have shown.
-    pub fn missing_shards(self) -> Vec<(u16, usize)> {
+    pub fn missing_shards(self) -> usize {
         self.store
-            .pools
+            .namespaces_in_use()
             .iter()
-            .map(|pool| (pool.id, pool.missing_shards()))
-            .collect()
+            .map(|namespace| namespace.missing_shards())
+            .max()
+            .unwrap_or(0)
     }
 
     /// Stops tracking under-replicated versions, once a scan has found all keys healthy. Other
     /// leaseholders may have healed some of them. Versions from the last minute stay tracked.
     pub fn clear_under_replicated(self) {
         self.store
-            .pools
+            .namespaces
+            .all()
             .iter()
-            .for_each(|pool| pool.under_replicated.retain_recent());
+            .for_each(|namespace| namespace.under_replicated.retain_recent());
     }
 
     /// Loads the unhealed keys that an earlier process saved, and returns the checkpoint for
@@ -388,8 +418,8 @@ impl<'a> Healer<'a> {
             for list in &lists {
                 let mut rest = list.as_ref();
                 while let Some((number, record_key)) = decode_entry(&mut rest) {
-                    if let Ok(pool) = self.store.pool(number) {
-                        pool.unhealed.mark_unrepaired(&record_key);
+                    if let Ok(namespace) = self.store.namespace(number) {
+                        namespace.unhealed.mark_unrepaired(&record_key);
                     }
                 }
             }
@@ -400,11 +430,10 @@ impl<'a> Healer<'a> {
     /// Saves the unhealed keys and updates `checkpoint`, unless it is already current.
     pub fn save_unhealed(self, checkpoint: &'a mut Vec<u8>) -> BoxFuture<'a, ()> {
         Box::pin(async move {
-            let lists = self
-                .store
-                .pools
+            let namespaces = self.store.namespaces.all();
+            let lists = namespaces
                 .iter()
-                .map(|pool| (usize::from(pool.id), &pool.unhealed));
+                .map(|namespace| (usize::from(namespace.id), &namespace.unhealed));
             let current = encode_checkpoint(&lists.collect::<Vec<_>>());
             if current != *checkpoint {
                 self.store
@@ -420,26 +449,27 @@ impl<'a> Healer<'a> {
     ///
     /// Sets with an offline drive are omitted. The drive's return triggers another heal scan.
     pub fn queue_remote_unhealed(self) {
-        for pool in &self.store.pools {
-            let names = pool.unhealed.keys();
+        for namespace in &self.store.namespaces.all() {
+            let names = namespace.unhealed.keys();
             for record_key in names.iter().filter_map(|name| RecordKey::from_bytes(name)) {
                 let slot = locate_record(self.store.deployment, &record_key)
                     .map(|(_, _, location)| location.slot);
                 if let Some(slot) = slot.filter(|slot| {
-                    !pool.leaseholder.holds(*slot) && pool.set(*slot).offline_count() == 0
+                    !namespace.leaseholder.holds(*slot) && namespace.set(*slot).offline_count() == 0
                 }) {
-                    pool.heal_queue
+                    namespace
+                        .heal_queue
                         .push(&Arc::new(record_key), slot, HealDepth::Shards);
                 }
             }
         }
     }
 
-    /// Requests a heal scan that checks for every shard file of a pool. Used when a drive has lost
+    /// Requests a heal scan that checks for every shard file. Used when a drive has lost
     /// shard files but kept its records.
-    pub fn request_full_file_check(self, pool: u16) {
-        if let Ok(pool) = self.store.pool(pool) {
-            pool.request_full_file_check();
+    pub fn request_full_file_check(self) {
+        for namespace in self.store.namespaces.all() {
+            namespace.request_full_file_check();
         }
     }
 }

@@ -1,6 +1,6 @@
 //! [`Mover`]: the work on this node's drives that a change of the layout needs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -14,53 +14,63 @@ use tokio::time::timeout;
 use types::{Epoch, Slot, SlotMask};
 
 use crate::heal::rebuild::verified_positions;
-use crate::set::pool::Pool;
+use crate::set::gate::Drives;
+use crate::set::namespace::Namespace;
 use crate::transfer::purge::Purge;
 use crate::transfer::{Route, Transfer, TransferKind};
 
 /// The key of the layout's copy in the metadata KV.
 const LAYOUT_KEY: Bytes = Bytes::from_static(b"store/layout");
-/// How long a further drive may take to store or return that copy, once one has done so.
+/// The key of the retired namespaces that a drive has deleted. The value has one byte for each.
+const PURGED_KEY: Bytes = Bytes::from_static(b"store/purged");
+/// How long a further drive may take to store or return the layout, once one has done so.
 const SAVE_TIMEOUT: Duration = Duration::from_millis(250);
 const LOAD_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// The operations that move positions within one pool. Created by
+/// The operations that move positions within one namespace. Created by
 /// [`Store::mover`](crate::Store::mover).
 #[derive(Clone)]
 pub struct Mover {
-    pool: Arc<Pool>,
+    namespace: Arc<Namespace>,
+    drives: Arc<Drives>,
 }
 
 impl Mover {
-    pub(crate) fn new(pool: &Arc<Pool>) -> Self {
+    pub(crate) fn new(namespace: &Arc<Namespace>, drives: &Arc<Drives>) -> Self {
         Self {
-            pool: Arc::clone(pool),
+            namespace: Arc::clone(namespace),
+            drives: Arc::clone(drives),
         }
+    }
+
+    /// Returns the namespace whose positions it moves.
+    pub fn namespace(&self) -> u16 {
+        self.namespace.id
     }
 
     /// Returns the revision of the layout that this node's drives enforce.
     pub fn enforced_revision(&self) -> u64 {
-        self.pool.gate.revision()
+        self.drives.gate.revision()
     }
 
     /// Makes the drives reject requests until a layout of at least this revision is applied.
     pub fn require_revision(&self, revision: u64) {
-        self.pool.gate.require_revision(revision);
+        self.drives.gate.require_revision(revision);
     }
 
     /// Returns a drive's location for messages.
     pub fn endpoint(&self, drive: u16) -> String {
-        self.pool.member(drive).endpoint()
+        self.namespace.member(drive).endpoint()
     }
 
     /// Returns the status of a drive.
     pub fn drive_status(&self, drive: u16) -> Status {
-        self.pool.member(drive).status()
+        self.namespace.member(drive).status()
     }
 
     /// Returns how many voting positions a row needs so that another can be rebuilt.
     pub fn rebuild_quorum(&self) -> usize {
-        let geometry = self.pool.classes.read().standard;
+        let geometry = self.namespace.classes.read().standard;
         geometry.data().max(geometry.read_quorum())
     }
 
@@ -72,8 +82,8 @@ impl Mover {
                 value: Some(encoded.into()),
             };
             let writes = self
-                .pool
-                .members()
+                .drives
+                .all()
                 .into_iter()
                 .map(|member| member.meta_write(vec![write.clone()]));
             !collect_successes(writes.collect(), SAVE_TIMEOUT)
@@ -86,8 +96,8 @@ impl Mover {
     pub fn load_layouts(&self) -> BoxFuture<'_, Option<Vec<Bytes>>> {
         Box::pin(async move {
             let reads = self
-                .pool
-                .members()
+                .drives
+                .all()
                 .into_iter()
                 .map(|member| member.meta_scan(LAYOUT_KEY));
             let found = collect_successes(reads.collect(), LOAD_TIMEOUT).await;
@@ -109,26 +119,62 @@ impl Mover {
         source: u16,
         routes: BTreeMap<Slot, Route>,
     ) -> Transfer {
-        Transfer::new(&self.pool, kind, source, routes)
+        Transfer::new(&self.namespace, kind, source, routes)
     }
 
-    /// Creates the deletion of released slots from a local drive.
+    /// Creates the deletion of released slots of any namespace from a local drive.
     ///
     /// `fence` must not exceed the epoch of a cluster state in which the drive was released from all
     /// of them. A slot that has been moved back since is then protected by its higher fence.
-    pub fn purge(&self, drive: u16, slots: SlotMask, fence: Epoch) -> Option<Purge> {
+    pub fn purge(
+        &self,
+        drive: u16,
+        namespace: u16,
+        slots: SlotMask,
+        fence: Epoch,
+    ) -> Option<Purge> {
         Some(Purge::new(
-            &self.pool,
-            self.pool.member(drive).unchecked().ok()?,
+            self.namespace.deployment,
+            self.drives.get(drive).unchecked(namespace).ok()?,
             slots,
             fence,
         ))
     }
 
+    /// Returns the retired namespaces that a local drive has deleted, or `None` if it is offline.
+    pub fn purged_namespaces(&self, drive: u16) -> BoxFuture<'_, Option<BTreeSet<u16>>> {
+        Box::pin(async move {
+            let found = self.drives.get(drive).meta_scan(PURGED_KEY).await.ok()?;
+            Some(
+                found
+                    .into_iter()
+                    .flat_map(|(_, value)| value)
+                    .map(u16::from)
+                    .collect(),
+            )
+        })
+    }
+
+    /// Stores the [`Self::purged_namespaces`] of a local drive. Returns `None` on failure.
+    pub fn save_purged_namespaces(
+        &self,
+        drive: u16,
+        purged: &BTreeSet<u16>,
+    ) -> BoxFuture<'_, Option<()>> {
+        let value = purged
+            .iter()
+            .filter_map(|namespace| u8::try_from(*namespace).ok());
+        let write = MetaWrite {
+            key: PURGED_KEY,
+            value: Some(value.collect()),
+        };
+        Box::pin(async move { self.drives.get(drive).meta_write(vec![write]).await.ok() })
+    }
+
     /// Returns this node's positions whose rebuild is complete, each with whether its slot has a
     /// version that could not be read.
     pub fn rebuilt_positions(&self) -> Vec<(RowRef, bool)> {
-        verified_positions(&self.pool)
+        verified_positions(&self.namespace)
     }
 }
 

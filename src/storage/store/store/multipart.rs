@@ -98,7 +98,7 @@ impl<'a> Multipart<'a> {
             let location = placement::locate(self.store.deployment, bucket, key);
             let upload_loc = &UploadLocation::new(bucket, key, location, id);
             self.store
-                .lookup_across_pools(&location, |set| async move {
+                .lookup_across_namespaces(&location, |set| async move {
                     let found = set
                         .read_version(
                             &upload_loc.upload,
@@ -223,16 +223,18 @@ impl<'a> Multipart<'a> {
         Box::pin(async move {
             let location = placement::locate(self.store.deployment, bucket, key);
             let upload_loc = &UploadLocation::new(bucket, key, location, upload);
-            let found = self.store.lookup_across_pools(&location, |set| async move {
-                let headers = SetUploads::new(&set)
-                    .part_headers(upload_loc, None, after, max_parts)
-                    .await?;
-                if headers.is_empty() {
-                    Err(Error::NoSuchUpload)
-                } else {
-                    Ok((Arc::clone(&set), headers))
-                }
-            });
+            let found = self
+                .store
+                .lookup_across_namespaces(&location, |set| async move {
+                    let headers = SetUploads::new(&set)
+                        .part_headers(upload_loc, None, after, max_parts)
+                        .await?;
+                    if headers.is_empty() {
+                        Err(Error::NoSuchUpload)
+                    } else {
+                        Ok((Arc::clone(&set), headers))
+                    }
+                });
             let (set, headers) = match found.await {
                 Err(Error::NoSuchUpload) => return Ok(Vec::new()),
                 found => found?,

@@ -125,7 +125,13 @@ impl<'a> Queue<'a> {
     /// [`Error::Unavailable`] if entries may remain in some slots. The others are purged.
     pub fn purge(self, target: TargetId) -> BoxFuture<'a, Result<u64, Error>> {
         Box::pin(async move {
-            if !self.store.pools.iter().any(|pool| pool.uses_queue()) {
+            if !self
+                .store
+                .namespaces
+                .all()
+                .iter()
+                .any(|namespace| namespace.uses_queue())
+            {
                 return Ok(0);
             }
             let deadline = Instant::now() + PURGE_TIMEOUT;
@@ -167,7 +173,13 @@ impl<'a> Queue<'a> {
     ) -> BoxFuture<'a, Result<QueueReport, Error>> {
         Box::pin(async move {
             let mut total = QueueReport::default();
-            if !self.store.pools.iter().any(|pool| pool.uses_queue()) {
+            if !self
+                .store
+                .namespaces
+                .all()
+                .iter()
+                .any(|namespace| namespace.uses_queue())
+            {
                 return Ok(total);
             }
             if action == QueueAction::Purge

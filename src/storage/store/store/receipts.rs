@@ -24,7 +24,7 @@ impl Store {
         Box::pin(async move {
             let location = placement::locate(self.deployment, bucket, key);
             let loc = &KeyLocation::new(RecordKey::object(bucket, key), &location, 0);
-            self.lookup_across_pools(&location, |set| async move {
+            self.lookup_across_namespaces(&location, |set| async move {
                 set.find_record(loc, Some(version), true, frames).await
             })
             .await

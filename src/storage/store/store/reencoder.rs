@@ -13,17 +13,16 @@ use crate::protocol::UNEXPECTED_MESSAGE;
 use crate::protocol::messages::{ForwardedResponse, KeyOp};
 use crate::protocol::parity::ParityLimits;
 use crate::record::location::{KeyLocation, locate_record};
-use crate::set::pool::Pool;
+use crate::set::namespace::Namespace;
 use crate::store::Store;
 
 /// The number of versions that one page examines.
 const PAGE_LEN: usize = 256;
 
-/// The parity changes of one pool. Created by [`Store::reencoder`].
-#[derive(Clone, Copy)]
+/// The parity changes of one namespace. Created by [`Store::reencoder`].
 pub struct Reencoder<'a> {
     store: &'a Store,
-    pool: &'a Arc<Pool>,
+    namespace: Arc<Namespace>,
 }
 
 /// A version whose parity may have to change.
@@ -49,18 +48,21 @@ pub struct ParityPage {
 }
 
 impl Store {
-    /// Returns the handle for parity changes, or `None` if this process lacks the pool.
-    pub fn reencoder(&self, pool: u16) -> Option<Reencoder<'_>> {
-        let pool = self.pool(pool).ok()?;
-        Some(Reencoder { store: self, pool })
+    /// Returns the handle for parity changes, or `None` if this process lacks the namespace.
+    pub fn reencoder(&self, namespace: u16) -> Option<Reencoder<'_>> {
+        let namespace = self.namespace(namespace).ok()?;
+        Some(Reencoder {
+            store: self,
+            namespace,
+        })
     }
 }
 
-impl<'a> Reencoder<'a> {
-    /// Returns whether all positions vote and are writable, and no slot relocates between pools.
-    pub fn is_ready(self) -> bool {
-        let table = self.pool.rows.table();
-        self.pool.relocating_slots.read().is_empty()
+impl Reencoder<'_> {
+    /// Returns whether all positions vote and are writable, and no slot relocates between namespaces.
+    pub fn is_ready(&self) -> bool {
+        let table = self.namespace.rows.table();
+        self.namespace.relocating_slots.read().is_empty()
             && table.holders().all(|holder| {
                 holder.arriving.is_empty()
                     && holder.member.status() == Status::Online
@@ -69,14 +71,14 @@ impl<'a> Reencoder<'a> {
     }
 
     /// Returns the number of tracked versions: those that this process committed with extra parity.
-    pub fn tracked_len(self) -> usize {
-        self.pool.extra_parity.lock().versions.len()
+    pub fn tracked_len(&self) -> usize {
+        self.namespace.extra_parity.lock().versions.len()
     }
 
     /// Removes and returns a tracked version.
-    pub fn take_tracked(self) -> Option<ParityCandidate> {
-        let (record_key, version) = self.pool.extra_parity.lock().versions.pop_first()?;
-        let (bucket, key, _) = locate_record(self.pool.deployment, &record_key)?;
+    pub fn take_tracked(&self) -> Option<ParityCandidate> {
+        let (record_key, version) = self.namespace.extra_parity.lock().versions.pop_first()?;
+        let (bucket, key, _) = locate_record(self.namespace.deployment, &record_key)?;
         Some(ParityCandidate {
             bucket,
             key,
@@ -85,8 +87,8 @@ impl<'a> Reencoder<'a> {
     }
 
     /// Returns whether there were too many versions to track since the last call.
-    pub fn take_overflow(self) -> bool {
-        std::mem::take(&mut self.pool.extra_parity.lock().has_overflowed)
+    pub fn take_overflow(&self) -> bool {
+        std::mem::take(&mut self.namespace.extra_parity.lock().has_overflowed)
     }
 
     /// Examines the next versions of a bucket in one of [`Store::partition_ids`]. Changes nothing.
@@ -95,12 +97,12 @@ impl<'a> Reencoder<'a> {
     ///
     /// [`Error::Unavailable`] if a row lacks a read quorum.
     pub fn scan(
-        self,
+        &self,
         partition: usize,
         bucket: BucketId,
         after: Option<(String, VersionId)>,
         limits: ParityLimits,
-    ) -> BoxFuture<'a, Result<ParityPage, Error>> {
+    ) -> BoxFuture<'_, Result<ParityPage, Error>> {
         Box::pin(async move {
             let (after, after_version) = after.unzip();
             let keys = ListRequest {
@@ -130,7 +132,7 @@ impl<'a> Reencoder<'a> {
                     DataLocation::None => false,
                     DataLocation::Parts => true,
                     DataLocation::Inline | DataLocation::File => {
-                        let set = self.pool.set((locator.slot_of)(&key));
+                        let set = self.namespace.set((locator.slot_of)(&key));
                         set.parity_target(limits, header.class, header.geometry, Some(header.size))
                             .is_some()
                     }
@@ -156,8 +158,8 @@ impl<'a> Reencoder<'a> {
     /// - [`Error::Unavailable`] if a drive of the row is not healthy, or the version is undecidable
     ///   or was written by a newer release.
     /// - [`Error::Damaged`] if the version is unreadable, or was replaced during the read.
-    pub fn change_parity(
-        self,
+    pub fn change_parity<'a>(
+        &'a self,
         candidate: &'a ParityCandidate,
         limits: ParityLimits,
     ) -> BoxFuture<'a, Result<(), Error>> {
@@ -167,9 +169,9 @@ impl<'a> Reencoder<'a> {
                 ref key,
                 version,
             } = candidate;
-            let location = placement::locate(self.pool.deployment, bucket, key);
+            let location = placement::locate(self.namespace.deployment, bucket, key);
             let loc = KeyLocation::new(RecordKey::object(bucket, key), &location, 0);
-            let set = self.pool.set(loc.slot);
+            let set = self.namespace.set(loc.slot);
             let mut is_resumed = false;
             loop {
                 let op = KeyOp::ChangeParity {

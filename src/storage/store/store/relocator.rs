@@ -10,7 +10,7 @@ use types::{Epoch, Slot, SlotMask};
 
 use crate::commit::recovery::recover_key;
 use crate::error::Error;
-use crate::list::union_scan::{KeyReplicas, UnionScan, join_position, split_position};
+use crate::list::union_scan::{KeyReplicas, UnionScan};
 use crate::multipart::SetUploads;
 use crate::protocol::heal::HealDepth;
 use crate::record::location::{UploadLocation, locate_record};
@@ -18,7 +18,7 @@ use crate::relocation::versions::MoveOutcome;
 use crate::relocation::{KeyRelocation, newest_upload};
 use crate::set::fences::raise_fences;
 use crate::set::leaseholder::Lease;
-use crate::set::pool::Pool;
+use crate::set::namespace::Namespace;
 use crate::store::Store;
 
 /// How many keys are moved concurrently.
@@ -35,7 +35,7 @@ pub struct RelocationPassStats {
     pub moved: u64,
     /// Keys that could not be moved yet. The next pass retries them.
     pub remaining: u64,
-    /// The slots that have no keys left in their source pool, each with the lease epoch under which
+    /// The slots that have no keys left in their source namespace, each with the lease epoch under which
     /// that was verified.
     pub finished_slots: Vec<(Slot, Epoch)>,
 }
@@ -46,15 +46,13 @@ type EmptySlots = BTreeMap<Slot, Epoch>;
 /// An incremental pass over the relocating slots that this process holds.
 pub struct RelocationPass<'a> {
     relocator: Relocator<'a>,
-    /// The index of the current pool.
-    pool: usize,
+    source: Option<Arc<Namespace>>,
     start_key: Vec<u8>,
     /// A resumed pass has not seen all keys, so it finishes no slot.
     is_resumed: bool,
-    /// The scan of the current pool, and its slots without a live key so far.
+    /// The scan, and its slots without a live key so far.
     current: Option<(UnionScan, EmptySlots)>,
-    /// The slots that were empty in the finished pools.
-    empty_slots: EmptySlots,
+
     stats: RelocationPassStats,
 }
 
@@ -67,8 +65,8 @@ impl RelocationPass<'_> {
     /// Returns an opaque position from which to resume after a restart.
     pub fn position(&self) -> Vec<u8> {
         match &self.current {
-            Some((union, _)) => join_position(self.pool, union.position()),
-            None => join_position(self.pool, &self.start_key),
+            Some((union, _)) => union.position().to_vec(),
+            None => self.start_key.clone(),
         }
     }
 
@@ -76,62 +74,33 @@ impl RelocationPass<'_> {
     pub fn step(&mut self) -> BoxFuture<'_, bool> {
         Box::pin(async move {
             let relocator = self.relocator;
-            let Some(pool) = relocator.store.pools.get(self.pool) else {
-                self.stats
-                    .finished_slots
-                    .extend(std::mem::take(&mut self.empty_slots));
+            let Some(source) = &self.source else {
                 return false;
             };
-            let Some((union, found)) = &mut self.current else {
-                self.start_pool(pool).await;
+            let Some((union, empty)) = &mut self.current else {
+                self.current = Some(relocator.start_scan(source, self.start_key.clone()).await);
                 return true;
             };
-            if !relocator
-                .move_batch(pool, union, found, &mut self.stats)
+            if relocator
+                .move_batch(source, union, empty, &mut self.stats)
                 .await
             {
-                found.retain(|slot, epoch| {
-                    !self.is_resumed
-                        && union.is_complete(*slot)
-                        && pool
-                            .leaseholder
-                            .lease(*slot)
-                            .is_ok_and(|lease| lease.epoch == *epoch)
-                });
-                relocator.relocate_queue(pool, found).await;
-                let found = std::mem::take(found);
-                self.finish_pool(found);
+                return true;
             }
-            true
+            empty.retain(|slot, epoch| {
+                !self.is_resumed
+                    && covers(source, *slot, union.fully_scanned_drives(*slot))
+                    && source.leaseholder.confirm_empty(*slot, *epoch)
+            });
+            relocator.relocate_queue(source, empty).await;
+            self.stats.finished_slots.extend(std::mem::take(empty));
+            self.source = None;
+            false
         })
-    }
-
-    async fn start_pool(&mut self, pool: &Arc<Pool>) {
-        let start_key = std::mem::take(&mut self.start_key);
-        let mut leases = pool.leaseholder.leases();
-        leases.retain(|lease| is_outgoing(pool, lease));
-        if leases.is_empty() {
-            return self.finish_pool(EmptySlots::new());
-        }
-        let part = pool.part(SlotMask::from_iter(
-            leases.iter().map(|lease| lease.fence.slot),
-        ));
-        let raised = raise_fences(pool, leases).await.into_iter();
-        let fully_fenced = raised.filter(|(_, drives)| *drives == DriveMask::all(pool.width()));
-        let slots = fully_fenced.map(|(lease, _)| (lease.fence.slot, lease.epoch));
-        self.current = Some((UnionScan::new(&part, start_key), slots.collect()));
-    }
-
-    /// A slot's keys are spread over all pools of its pool, so it must be found empty in each. That
-    /// includes a pool that was skipped before the slot started to move.
-    fn finish_pool(&mut self, found: EmptySlots) {
-        self.empty_slots.extend(found);
-        self.current = None;
-        self.pool += 1;
     }
 }
 
-/// Moves keys between the pools of a store. Created by [`Store::relocator`].
+/// Moves keys between the namespaces of a store. Created by [`Store::relocator`].
 #[derive(Clone, Copy)]
 pub struct Relocator<'a> {
     pub(super) store: &'a Store,
@@ -140,34 +109,57 @@ pub struct Relocator<'a> {
 impl<'a> Relocator<'a> {
     /// Returns whether this process holds a relocating slot.
     pub fn has_work(self) -> bool {
-        let has_work = |pool: &Arc<Pool>| {
-            pool.leaseholder
-                .leases()
+        let map = self.store.namespaces.snapshot();
+        map.other.as_ref().is_some_and(|source| {
+            map.relocating
                 .iter()
-                .any(|lease| is_outgoing(pool, lease))
-        };
-        self.store.pool_map.is_relocating() && self.store.pools.iter().any(has_work)
+                .any(|slot| source.leaseholder.holds(slot))
+        })
     }
 
     /// Creates a pass that starts at the beginning, or at the position of an earlier one.
     pub fn pass(self, position: Option<&[u8]>) -> RelocationPass<'a> {
-        let (pool, start_key) = split_position(position.unwrap_or_default());
         RelocationPass {
             relocator: self,
-            pool,
-            start_key,
+            source: self.store.namespaces.snapshot().other.clone(),
+            start_key: position.unwrap_or_default().to_vec(),
             is_resumed: position.is_some(),
             current: None,
-            empty_slots: BTreeMap::new(),
+
             stats: RelocationPassStats::default(),
         }
     }
 
-    /// Moves the next outgoing keys of a pool, and removes their slots from `empty_slots`. Returns
-    /// whether the pool may have more.
+    /// Fences the slots that this process moves out of `source`, and starts their scan.
+    async fn start_scan(
+        self,
+        source: &Arc<Namespace>,
+        start_key: Vec<u8>,
+    ) -> (UnionScan, EmptySlots) {
+        let mut leases = source.leaseholder.leases();
+        // After the leases, so that the map is at least as new.
+        let map = self.store.namespaces.snapshot();
+        leases.retain(|lease| {
+            map.source(lease.fence.slot)
+                .is_some_and(|current| current.id == source.id)
+        });
+        for lease in &leases {
+            source.leaseholder.start_emptiness_check(*lease);
+        }
+        let part = source.part(SlotMask::from_iter(
+            leases.iter().map(|lease| lease.fence.slot),
+        ));
+        let raised = raise_fences(source, leases).await.into_iter();
+        let fenced = raised.filter(|(lease, drives)| covers(source, lease.fence.slot, *drives));
+        let slots = fenced.map(|(lease, _)| (lease.fence.slot, lease.epoch));
+        (UnionScan::new(&part, start_key), slots.collect())
+    }
+
+    /// Moves the next outgoing keys of a namespace, and removes their slots from `empty_slots`. Returns
+    /// whether the namespace may have more.
     async fn move_batch(
         self,
-        pool: &Arc<Pool>,
+        namespace: &Arc<Namespace>,
         union: &mut UnionScan,
         empty_slots: &mut EmptySlots,
         stats: &mut RelocationPassStats,
@@ -182,25 +174,27 @@ impl<'a> Relocator<'a> {
             stats.visited += 1;
             if let Some(record_key) = RecordKey::from_bytes(&replicas.record_key)
                 && (!replicas.all_versions_deleted() || record_key.space() == KeySpace::Uploads)
-                && let Some(relocation) = self.relocation_for(pool, &record_key)
+                && let Some(relocation) = self.relocation_for(namespace, &record_key)
             {
-                match (record_key.space(), replicas.is_deleted()) {
-                    (KeySpace::Objects, _) => batch.push(relocation),
-                    // The scan is not a snapshot. After it passed the object's key, the upload may
-                    // have created an object or kept one in this pool.
-                    (KeySpace::Uploads, true)
-                        if self.is_absent_from_source(&relocation).await != Ok(true) =>
-                    {
-                        empty_slots.remove(&relocation.location.slot);
+                match record_key.space() {
+                    KeySpace::Objects => batch.push(relocation),
+                    KeySpace::Uploads => {
+                        let slot = relocation.location.slot;
+                        let may_be_closed = replicas.is_deleted() || namespace.has_given_up(slot);
+                        // The scan is not a snapshot. After it passed the object's key, the upload
+                        // may have created an object or kept one in this namespace.
+                        if !may_be_closed
+                            || self.is_absent_from_source(&relocation).await != Ok(true)
+                        {
+                            empty_slots.remove(&slot);
+                            if !replicas.is_deleted() {
+                                self.clean_up_upload(&relocation, Arc::new(record_key), &replicas)
+                                    .await;
+                            }
+                        }
                     }
-                    (_, true) => {}
-                    (_, false) => {
-                        // An upload's records keep the slot's relocation open until the upload is
-                        // closed.
-                        empty_slots.remove(&relocation.location.slot);
-                        self.clean_up_upload(&relocation, Arc::new(record_key), &replicas)
-                            .await;
-                    }
+                    // Parts without an open upload are deleted with the namespace.
+                    KeySpace::Parts => {}
                 }
             }
             if batch.len() == MOVE_CONCURRENCY {
@@ -218,44 +212,45 @@ impl<'a> Relocator<'a> {
         has_more
     }
 
-    /// Moves the queue entries of the slots that have no keys left in a pool, and so get no further
+    /// Moves the queue entries of the slots that have no keys left in a namespace, and so get no further
     /// entries there. Keeps only the slots that have no entries left either.
-    async fn relocate_queue(self, pool: &Arc<Pool>, empty_slots: &mut EmptySlots) {
-        let mut leases = pool.leaseholder.leases();
+    async fn relocate_queue(self, namespace: &Arc<Namespace>, empty_slots: &mut EmptySlots) {
+        let mut leases = namespace.leaseholder.leases();
         leases.retain(|lease| empty_slots.get(&lease.fence.slot) == Some(&lease.epoch));
-        if is_rule_disabled(ProtocolRule::QueueMovesWithSlot) || !pool.uses_queue() {
+        if is_rule_disabled(ProtocolRule::QueueMovesWithSlot) || !namespace.uses_queue() {
             return;
         }
         empty_slots.clear();
-        leases.retain(|lease| self.continue_sequence(pool, *lease).is_ok());
+        leases.retain(|lease| self.continue_sequence(namespace, *lease).is_ok());
         // The second round confirms the moves of the first.
         for _ in 0..2 {
-            let empty = self.store.queue.repair(pool, &leases).await.empty;
+            let empty = self.store.queue.repair(namespace, &leases).await.empty;
             let finished = leases.extract_if(.., |lease| empty.contains(lease.fence.slot));
             empty_slots.extend(finished.map(|lease| (lease.fence.slot, lease.epoch)));
         }
     }
 
-    /// Makes the slot's new pool issue higher sequence numbers than `source` has. The lease outlasts
+    /// Makes the slot's new namespace issue higher sequence numbers than `source` has. The lease outlasts
     /// the relocation, and the entries of a deleted key must precede those of its next write.
-    fn continue_sequence(self, source: &Pool, lease: Lease) -> Result<(), Error> {
+    fn continue_sequence(self, source: &Namespace, lease: Lease) -> Result<(), Error> {
         let slot = lease.fence.slot;
         let last = source.leaseholder.last_seq(lease)?;
-        let pool = self.store.pool_map.slot_pool(slot).pool;
-        if let Ok(target) = self.store.pool(pool) {
-            let lease = target.leaseholder.lease(slot)?;
-            target.leaseholder.advance_past(lease, last);
-        }
+        let target = &self.store.namespaces.snapshot().owner.leaseholder;
+        target.advance_past(target.lease(slot)?, last);
         Ok(())
     }
 
-    /// Returns the relocation of a record's key, if this process must move it out of `pool`.
-    fn relocation_for(self, pool: &Pool, record_key: &RecordKey) -> Option<KeyRelocation> {
+    /// Returns the relocation of a record's key, if this process must move it out of `namespace`.
+    fn relocation_for(
+        self,
+        namespace: &Namespace,
+        record_key: &RecordKey,
+    ) -> Option<KeyRelocation> {
         let (bucket, key, location) = locate_record(self.store.deployment, record_key)?;
         let slot = location.slot;
-        let (source, target) = self.store.candidate_sets(&location).ok()?;
+        let (source, target) = self.store.candidate_sets(&location);
         let target =
-            target.filter(|_| source.number == pool.number && pool.leaseholder.holds(slot))?;
+            target.filter(|_| source.id == namespace.id && namespace.leaseholder.holds(slot))?;
         Some(KeyRelocation {
             source,
             target,
@@ -267,9 +262,9 @@ impl<'a> Relocator<'a> {
 
     /// Resolves upload records that would block a slot's relocation forever.
     ///
-    /// Inconsistent records are queued for heal. Orphaned parts that all drives have are left to
-    /// the heal scan. An upload whose interrupted creation appeared only after its key had moved is
-    /// aborted, since no client received its ID. The next pass retries failures.
+    /// Inconsistent records are queued for heal. An upload whose interrupted creation appeared only
+    /// after its key had moved is aborted, since no client received its ID. The next pass retries
+    /// failures.
     async fn clean_up_upload(
         self,
         relocation: &KeyRelocation,
@@ -284,9 +279,6 @@ impl<'a> Relocator<'a> {
             source
                 .heal_queue
                 .push(&record_key, location.slot, HealDepth::Records);
-        }
-        if record_key.space() != KeySpace::Uploads {
-            return None;
         }
         let permit = self
             .store
@@ -339,7 +331,7 @@ impl<'a> Relocator<'a> {
                 let object = relocation
                     .source
                     .object_name(&relocation.key_location().record_key);
-                tracing::warn!(object, %error, "failed to move key to its target pool; will retry");
+                tracing::warn!(object, %error, "failed to relocate key; will retry");
                 MoveOutcome::Remaining
             }
         }
@@ -352,7 +344,10 @@ impl<'a> Relocator<'a> {
     }
 }
 
-/// Returns whether the lease's slot is relocating out of `pool`.
-fn is_outgoing(pool: &Pool, lease: &Lease) -> bool {
-    pool.outgoing_slots.read().contains(lease.fence.slot)
+/// Returns whether these positions suffice to show that a slot is empty.
+fn covers(source: &Namespace, slot: Slot, positions: DriveMask) -> bool {
+    source
+        .positions_to_empty(slot)
+        .without(positions)
+        .is_empty()
 }

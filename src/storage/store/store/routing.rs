@@ -1,10 +1,11 @@
-//! Selects the erasure set for an operation while slots may relocate between pools (decision 0010).
+//! Selects the erasure set for an operation while slots may relocate between namespaces (decision 0010).
 //!
 //! A positive read result is valid whichever set it comes from. A negative result is valid only if
-//! this process's pool map was current.
+//! this process's namespace map was current.
 //!
 //! Relocating a slot involves a new grant, and the drives of the source set learn its fence before
-//! any key is created in or moved to the target. A rejected fence thus reveals a stale map.
+//! any key is created in or moved to the target. A rejected fence thus reveals a stale map. A process
+//! that knows of only one namespace needs no such check, because the drives reject its reads.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,29 +19,23 @@ use types::{BucketId, ObjectKey, Slot};
 
 use crate::error::{Cause, Error};
 use crate::list::KeyLocator;
-use crate::pools::{KeyPools, LeasePin, SlotPool};
+use crate::namespaces::{LeasePin, NamespaceMap};
 use crate::record::location::KeyLocation;
 use crate::relocation::{KeyRelocation, is_pinned_by_upload};
 use crate::set::ErasureSet;
 use crate::set::fences::{FENCE_CONCURRENCY, confirm_fence};
 use crate::set::key_locks::{KeyGuard, LockPriority};
 use crate::set::leaseholder::{FENCED, NOT_LEASEHOLDER};
-use crate::set::pool::{Pool, PoolPart};
+use crate::set::namespace::{Namespace, Partition};
 use crate::store::Store;
 
 const NO_SET: Error = Error::Unavailable(Cause::NoSuchSet);
 
-/// How many times a lookup is attempted while the pool map changes.
+/// How many times a lookup is attempted while the namespace map changes.
 const MAX_ATTEMPTS: usize = 20;
 /// How long a listing waits to catch up with the cluster state, which may lack a Raft majority.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_millis(500);
-const POOL_MAP_UNSTABLE: Error = Error::Unavailable(Cause::RelocationInProgress);
-const MISSING_POOL: Error = Error::Unavailable(Cause::PoolNotConfigured);
-
-/// Allows this process to change a key whose slot is not relocating.
-pub(crate) struct LocalWritePermit {
-    _pin: Option<LeasePin>,
-}
+const NAMESPACE_MAP_UNSTABLE: Error = Error::Unavailable(Cause::RelocationInProgress);
 
 /// Allows this process to change a key in the set that owns it.
 pub(crate) struct KeyWritePermit {
@@ -68,53 +63,40 @@ impl Store {
         Box::pin(async move { self.services.transport.catch_up().await })
     }
 
-    /// Returns the pool with this number in the deployment.
-    pub(crate) fn pool(&self, id: impl Into<usize>) -> Result<&Arc<Pool>, Error> {
-        let id = id.into();
-        self.pools
-            .iter()
-            .find(|pool| usize::from(pool.id) == id)
-            .ok_or(NO_SET)
+    /// Returns the namespace with this number in the deployment.
+    pub(crate) fn namespace(&self, id: impl TryInto<u16>) -> Result<Arc<Namespace>, Error> {
+        let id = id.try_into().map_err(|_| NO_SET)?;
+        self.namespaces.snapshot().get(id).cloned().ok_or(NO_SET)
     }
 
-    /// Returns the pools that can contain data.
-    pub(crate) fn pools_in_use(&self) -> Vec<Arc<Pool>> {
-        let map = self.pool_map.snapshot();
-        self.pools
-            .iter()
-            .filter(|pool| map.is_used(pool.id))
-            .cloned()
+    /// Returns the namespaces that can contain data.
+    pub(crate) fn namespaces_in_use(&self) -> Vec<Arc<Namespace>> {
+        self.parts_in_use()
+            .into_iter()
+            .map(|part| part.namespace)
             .collect()
     }
 
     /// Returns each of them with the slots that may have keys there.
-    pub(crate) fn parts_in_use(&self) -> Vec<PoolPart> {
-        let map = self.pool_map.snapshot();
-        let used = self.pools.iter().filter(|pool| map.is_used(pool.id));
-        used.map(|pool| pool.part(map.slots_in(pool.id))).collect()
+    pub(crate) fn parts_in_use(&self) -> Vec<Partition> {
+        let map = self.namespaces.snapshot();
+        let parts = map
+            .iter()
+            .map(|namespace| namespace.part(map.slots_in(namespace.id)));
+        parts.filter(|part| !part.slots.is_empty()).collect()
     }
 
     /// Returns one of [`Self::partition_ids`].
-    pub(crate) fn partition(&self, id: usize) -> Result<PoolPart, Error> {
-        Ok(self.pool(id >> 16)?.partition(id & 0xffff))
+    pub(crate) fn partition(&self, id: usize) -> Result<Partition, Error> {
+        Ok(self.namespace(id >> 16)?.partition(id & 0xffff))
     }
 
-    /// Returns the sets that may contain a key, in lookup order. The second is the target of a
-    /// relocation.
+    /// See [`NamespaceMap::sets`].
     pub(crate) fn candidate_sets(
         &self,
-        location: &placement::Location,
-    ) -> Result<(Arc<ErasureSet>, Option<Arc<ErasureSet>>), Error> {
-        let set = |number: usize| {
-            self.pools
-                .get(number)
-                .map(|pool| pool.set(location.slot))
-                .ok_or(NO_SET)
-        };
-        match self.pool_map.key_pools(location.slot).ok_or(NO_SET)? {
-            KeyPools::Stable(owner) => Ok((set(owner)?, None)),
-            KeyPools::Relocating { source, target } => Ok((set(source)?, Some(set(target)?))),
-        }
+        location: &Location,
+    ) -> (Arc<ErasureSet>, Option<Arc<ErasureSet>>) {
+        self.namespaces.snapshot().sets(location.slot)
     }
 
     /// Returns the set that probably owns a key. During a relocation, the leaseholder makes the
@@ -125,7 +107,7 @@ impl Store {
         key: &ObjectKey,
         location: placement::Location,
     ) -> Result<Arc<ErasureSet>, Error> {
-        let (source, target) = self.candidate_sets(&location)?;
+        let (source, target) = self.candidate_sets(&location);
         let Some(target) = target else {
             return Ok(source);
         };
@@ -144,27 +126,13 @@ impl Store {
         Ok(if is_in_source.await? { source } else { target })
     }
 
-    /// Returns a permit if this process holds the slot, and the slot belongs to the pool of `set`
+    /// Pins the lease if this process holds the slot, and the slot belongs to the namespace of `set`
     /// and is not relocating.
-    pub(crate) fn try_local_write(
-        &self,
-        set: &Arc<ErasureSet>,
-        slot: Slot,
-    ) -> Option<LocalWritePermit> {
-        if self.pool_map.is_single() {
-            return set
-                .leaseholder
-                .holds(slot)
-                .then_some(LocalWritePermit { _pin: None });
-        }
+    pub(crate) fn try_local_write(&self, set: &Arc<ErasureSet>, slot: Slot) -> Option<LeasePin> {
         let pin = LeasePin::new(set, slot).ok()?;
-        let owner = SlotPool {
-            pool: set.id,
-            relocating_from: None,
-        };
-        // A new pool assignment is applied before its grant, and the pin keeps that grant from
-        // taking effect.
-        (self.pool_map.slot_pool(slot) == owner).then_some(LocalWritePermit { _pin: Some(pin) })
+        // A new map is applied before its grant, and the pin keeps that grant from taking effect.
+        let map = self.namespaces.snapshot();
+        (map.owner.id == set.id && map.source(slot).is_none()).then_some(pin)
     }
 
     /// Determines the set that owns a key and returns a permit to change it. This process must be
@@ -175,14 +143,14 @@ impl Store {
         key: &ObjectKey,
         location: placement::Location,
     ) -> Result<KeyWritePermit, Error> {
-        let (set, target) = self.candidate_sets(&location)?;
+        let (set, target) = self.candidate_sets(&location);
         let Some(target) = target else {
-            let permit = self
+            let pin = self
                 .try_local_write(&set, location.slot)
                 .ok_or(NOT_LEASEHOLDER)?;
             return Ok(KeyWritePermit {
                 set,
-                _pins: permit._pin.into_iter().collect(),
+                _pins: vec![pin],
                 _guard: None,
             });
         };
@@ -196,6 +164,9 @@ impl Store {
         Box::pin(async {
             let (guard, pins) = self.lock_relocation(&relocation).await?;
             let set = relocation.resolve_owner().await?;
+            if set.id == relocation.source.id {
+                set.leaseholder.permit_source_change(location.slot)?;
+            }
             Ok(KeyWritePermit {
                 set: Arc::clone(set),
                 _pins: pins,
@@ -218,11 +189,12 @@ impl Store {
             .lock(&relocation.key_location().record_key, LockPriority::Client)
             .await?;
         let pins = vec![LeasePin::new(source, slot)?, LeasePin::new(target, slot)?];
-        let owner = SlotPool {
-            pool: target.id,
-            relocating_from: Some(source.id),
-        };
-        if self.pool_map.slot_pool(slot) == owner {
+        let map = self.namespaces.snapshot();
+        if map.owner.id == target.id
+            && map
+                .source(slot)
+                .is_some_and(|current| current.id == source.id)
+        {
             Ok((guard, pins))
         } else {
             Err(NOT_LEASEHOLDER)
@@ -232,17 +204,11 @@ impl Store {
     /// Returns the locator for a listing of `bucket`.
     pub(crate) fn key_locator(&self, bucket: BucketId) -> KeyLocator {
         let deployment = self.deployment;
-        let pools = self.pool_map.is_relocating().then(|| self.pools.clone());
-        let relocation_sets = pools.map(|pools| {
-            let map = self.pool_map.snapshot();
+        let map = self.namespaces.snapshot();
+        let relocation_sets = (!map.relocating.is_empty()).then(|| {
             Arc::new(move |key: &ObjectKey| {
-                let location = placement::locate(deployment, bucket, key);
-                match map.key_pools(location.slot)? {
-                    KeyPools::Relocating { source, target } => {
-                        Some([pools.get(source)?, pools.get(target)?].map(Arc::clone))
-                    }
-                    KeyPools::Stable(_) => None,
-                }
+                let slot = placement::locate(deployment, bucket, key).slot;
+                Some([map.source(slot)?, &map.owner].map(Arc::clone))
             }) as Arc<crate::list::RelocationSetsFn>
         });
         KeyLocator {
@@ -252,8 +218,8 @@ impl Store {
     }
 
     /// Runs `lookup` on the sets that may contain a key. Returns a not-found error only after
-    /// confirming that the pool map was current.
-    pub(crate) async fn lookup_across_pools<T, F>(
+    /// confirming that the namespace map was current.
+    pub(crate) async fn lookup_across_namespaces<T, F>(
         &self,
         location: &Location,
         lookup: impl Fn(Arc<ErasureSet>) -> F,
@@ -261,17 +227,18 @@ impl Store {
     where
         F: Future<Output = Result<T, Error>>,
     {
-        // The configured pools never change while a process runs.
-        if self.pool_map.is_single() {
-            let (set, _) = self.candidate_sets(location)?;
-            return lookup(set).await;
-        }
         let mut raised = Vec::new();
         for _ in 0..MAX_ATTEMPTS {
-            let map = self.pool_map.snapshot();
-            let (source, target) = self.candidate_sets(location)?;
+            let map = self.namespaces.snapshot();
+            let (source, target) = map.sets(location.slot);
+            if map.other.is_none() {
+                match lookup(source).await {
+                    Err(_) if !self.namespaces.is_current(&map) => continue,
+                    result => return result,
+                }
+            }
             let mut fences = Vec::new();
-            let mut absent = POOL_MAP_UNSTABLE;
+            let mut absent = NAMESPACE_MAP_UNSTABLE;
             for set in std::iter::once(source).chain(target) {
                 let fence = set.leaseholder.latest_fence(location.slot);
                 absent = match lookup(Arc::clone(&set)).await {
@@ -289,60 +256,59 @@ impl Store {
                 || current == raised
                 || is_rule_disabled(ProtocolRule::LookupAfterFencing);
             match self.confirm_fences(&fences).await {
-                Ok(()) if is_one_way && self.pool_map.is_current(&map) => return Err(absent),
+                Ok(()) if is_one_way && self.namespaces.is_current(&map) => return Err(absent),
                 Ok(()) => raised = current,
                 Err(FENCED) => drop(self.services.transport.catch_up().await),
                 Err(error) => return Err(error),
             }
         }
-        Err(POOL_MAP_UNSTABLE)
+        Err(NAMESPACE_MAP_UNSTABLE)
     }
 
-    /// Runs `list` on all pools in use, and retries if the pool map was stale.
-    pub(crate) async fn list_across_pools<T, F>(
+    /// Runs `list` on all namespaces in use, and retries if the namespace map was stale.
+    pub(crate) async fn list_across_namespaces<T, F>(
         &self,
-        list: impl Fn(Vec<PoolPart>) -> F,
+        list: impl Fn(Vec<Partition>) -> F,
     ) -> Result<T, Error>
     where
         F: Future<Output = Result<T, Error>>,
     {
         for _ in 0..MAX_ATTEMPTS {
-            let map = self.pool_map.snapshot();
-            if !map.has_all_pools() {
-                return Err(MISSING_POOL);
-            }
+            let map = self.namespaces.snapshot();
+
             let page = list(self.parts_in_use()).await;
-            match self.confirm_pool_map().await {
-                Ok(()) if self.pool_map.is_current(&map) => return page,
+            match self.confirm_namespace_map(&map).await {
+                Ok(()) if self.namespaces.is_current(&map) => return page,
                 Ok(()) | Err(FENCED) => {}
                 Err(error) => return Err(error),
             }
         }
-        Err(POOL_MAP_UNSTABLE)
+        Err(NAMESPACE_MAP_UNSTABLE)
     }
 
-    /// Confirms the pool map by catching up with the cluster state or, failing that, by checking
+    /// Confirms the namespace map by catching up with the cluster state or, failing that, by checking
     /// each slot's fence on the drives.
-    async fn confirm_pool_map(&self) -> Result<(), Error> {
-        if self.pool_map.is_single()
+    async fn confirm_namespace_map(&self, map: &NamespaceMap) -> Result<(), Error> {
+        if map.other.is_none()
             || timeout(CATCH_UP_TIMEOUT, self.services.transport.catch_up()).await == Ok(true)
         {
             return Ok(());
         }
         let mut fences = Vec::new();
         for slot in (0..Slot::COUNT).map(Slot::new) {
-            let owner = self.pool_map.slot_pool(slot);
-            let pools = self
-                .pools
-                .iter()
-                .filter(|pool| pool.id == owner.pool || Some(pool.id) == owner.relocating_from);
-            fences.extend(pools.map(|pool| (pool.set(slot), pool.leaseholder.latest_fence(slot))));
+            let namespaces = map.source(slot).into_iter().chain([&map.owner]);
+            fences.extend(namespaces.map(|namespace| {
+                (
+                    namespace.set(slot),
+                    namespace.leaseholder.latest_fence(slot),
+                )
+            }));
         }
         self.confirm_fences(&fences).await
     }
 
     async fn confirm_fences(&self, fences: &[(Arc<ErasureSet>, Fence)]) -> Result<(), Error> {
-        if self.pool_map.is_single() || self.services.transport.is_standalone() {
+        if self.services.transport.is_standalone() {
             return Ok(());
         }
         for batch in fences.chunks(FENCE_CONCURRENCY) {

@@ -7,7 +7,7 @@ use futures_util::future::{BoxFuture, try_join_all};
 use types::{DeploymentId, Epoch, SlotMask};
 
 use crate::record::location::slot_of_record;
-use crate::set::pool::Pool;
+
 use crate::transfer::index::{IndexReader, list_queue, remove_from_queue};
 use crate::transfer::key::RECORDS_PER_DISCARD;
 
@@ -25,10 +25,15 @@ pub struct Purge {
 }
 
 impl Purge {
-    pub(crate) fn new(pool: &Pool, drive: &Arc<dyn Drive>, slots: SlotMask, epoch: Epoch) -> Self {
+    pub(crate) fn new(
+        deployment: DeploymentId,
+        drive: Arc<dyn Drive>,
+        slots: SlotMask,
+        epoch: Epoch,
+    ) -> Self {
         Self {
-            deployment: pool.deployment,
-            drive: Arc::clone(drive),
+            deployment,
+            drive,
             slots,
             epoch,
             reader: None,

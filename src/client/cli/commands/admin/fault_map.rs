@@ -76,8 +76,7 @@ fn describe(map: &FaultMap) -> String {
             format!("reads {}; writes {}", margin(set.read), margin(set.write))
         };
         lines.push(format!(
-            "\nPool {}, set {} ({}+{}): {condition}",
-            u32::from(set.pool) + 1,
+            "\nSet {} ({}+{}): {condition}",
             u32::from(set.set) + 1,
             set.data,
             set.parity,

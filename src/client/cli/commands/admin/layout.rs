@@ -1,10 +1,10 @@
-//! `admin layout`: add, drain and remove nodes and drives.
+//! `admin layout`: add, drain and remove nodes and drives, and change the width.
 
 use std::time::Duration;
 
 use admin_types::layout::{
     DomainTolerance, LayoutAddition, LayoutDrive, LayoutEdits, LayoutPlan, LayoutRemoval,
-    LayoutStatus,
+    LayoutStatus, LayoutSummary,
 };
 use clap::{Args, Subcommand};
 use http::Method;
@@ -22,11 +22,11 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 #[derive(Subcommand)]
 pub(crate) enum LayoutCommand {
     /// Show the drives, the progress of moves, and what is safe to unplug.
-    Status(PoolArgs),
+    Status(AliasArgs),
     /// Register new drives or nodes. They stay empty until `apply`. Needs the root credentials.
     Add {
         #[command(flatten)]
-        scope: PoolArgs,
+        scope: AliasArgs,
         /// Drive URLs, or paths on a single node. Ellipses are allowed.
         #[arg(required = true, value_name = "ENDPOINT")]
         endpoints: Vec<String>,
@@ -39,6 +39,9 @@ pub(crate) enum LayoutCommand {
         /// Store only the cluster state there, so that the node can be a Raft voter.
         #[arg(long)]
         witness: bool,
+        /// Address at which the new nodes reach this server, if it was started with local paths only.
+        #[arg(long, value_name = "HOST:PORT")]
+        address: Option<String>,
     },
     /// Show the data that `apply` would move, and the capacity and fault tolerance afterwards.
     Plan(EditArgs),
@@ -53,12 +56,13 @@ pub(crate) enum LayoutCommand {
         #[arg(long)]
         wait: bool,
     },
-    /// Stop the remaining moves. Data that has moved stays where it is.
-    Cancel(PoolArgs),
+    /// Stop the remaining moves. Data that has moved stays where it is, but a change of width is
+    /// reversed.
+    Cancel(AliasArgs),
     /// Permanently remove drained or unused drives or nodes.
     Remove {
         #[command(flatten)]
-        scope: PoolArgs,
+        scope: AliasArgs,
         /// Nodes as HOST:PORT, or drives as URLs or paths. Ellipses are allowed.
         #[arg(required = true, value_name = "TARGET")]
         targets: Vec<String>,
@@ -69,21 +73,18 @@ pub(crate) enum LayoutCommand {
     },
 }
 
-/// Selects a deployment and one of its pools.
+/// Selects a deployment.
 #[derive(Args)]
-pub(crate) struct PoolArgs {
+pub(crate) struct AliasArgs {
     /// Server alias.
     alias: String,
-    /// Pool number. Needed only if several pools are in use and nothing else identifies one.
-    #[arg(long, value_name = "N")]
-    pool: Option<u16>,
 }
 
 /// Arguments of `plan` and `apply`.
 #[derive(Args)]
 pub(crate) struct EditArgs {
     #[command(flatten)]
-    scope: PoolArgs,
+    scope: AliasArgs,
     /// Move all data off a node (HOST:PORT) or a drive (URL or path). Ellipses are allowed.
     #[arg(long, value_name = "TARGET")]
     drain: Vec<String>,
@@ -93,6 +94,12 @@ pub(crate) struct EditArgs {
     /// Set the rack and zone of a node. An empty value removes them.
     #[arg(long, value_name = "NODE=[ZONE/]RACK", value_parser = parse_label)]
     label: Vec<(String, String)>,
+    /// Store each object on this many drives, from 2 to 16. This rewrites all data.
+    #[arg(long, value_name = "N")]
+    width: Option<u8>,
+    /// Parity shards at the new width. Defaults to the configured parity, or that width's default.
+    #[arg(long, value_name = "M")]
+    parity: Option<u8>,
 }
 
 fn parse_label(text: &str) -> Result<(String, String), &'static str> {
@@ -106,7 +113,8 @@ impl EditArgs {
     /// Sends the edits, and prints the resulting plan.
     async fn send(self, request: AdminRequest<'_>, output: Output) -> Result<LayoutPlan, Error> {
         let edits = LayoutEdits {
-            pool: self.scope.pool,
+            width: self.width,
+            parity: self.parity,
             drain: self.drain,
             undrain: self.undrain,
             labels: self.label.into_iter().collect(),
@@ -118,7 +126,7 @@ impl EditArgs {
 }
 
 impl LayoutCommand {
-    fn scope(&self) -> &PoolArgs {
+    fn scope(&self) -> &AliasArgs {
         match self {
             Self::Status(scope)
             | Self::Cancel(scope)
@@ -130,28 +138,27 @@ impl LayoutCommand {
 
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
         let client = session.client(&session.parse_remote(&self.scope().alias)?.alias)?;
-        let (pool, output) = (self.scope().pool, session.output);
+        let output = session.output;
         let post = |path| AdminRequest::new(&client, Method::POST, path);
         match self {
             Self::Status(_) => {
-                for status in fetch_status(&client, pool).await? {
-                    output.print(json!(status), format_status(&status))?;
-                }
-                Ok(())
+                let status = fetch_status(&client).await?;
+                output.print(json!(status), format_status(&status))
             }
             Self::Add {
                 endpoints,
                 rack,
                 zone,
                 witness,
+                address,
                 ..
             } => {
                 let addition = LayoutAddition {
-                    pool,
                     endpoints,
                     rack: rack.unwrap_or_default(),
                     zone: zone.unwrap_or_default(),
                     witness,
+                    address,
                 };
                 post("layout/add").json(&addition).send().await?;
                 let line = format!(
@@ -172,14 +179,15 @@ impl LayoutCommand {
                 Ok(())
             }
             Self::Cancel(_) => {
-                with_pool(post("layout/cancel"), pool).send().await?;
-                output.print(
-                    json!({ "action": "cancel" }),
-                    "Cancelled the remaining moves.",
-                )
+                post("layout/cancel").send().await?;
+                let line = match fetch_status(&client).await?.width_change {
+                    Some(_) => "Cancelled. Rewritten objects now return to the earlier width.",
+                    None => "Cancelled the remaining moves.",
+                };
+                output.print(json!({ "action": "cancel" }), line)
             }
             Self::Remove { targets, force, .. } => {
-                let removal = LayoutRemoval { pool, targets };
+                let removal = LayoutRemoval { targets };
                 let request = post("layout/remove").query("force", &force.to_string());
                 request.json(&removal).send().await?;
                 if force {
@@ -196,16 +204,9 @@ impl LayoutCommand {
     }
 }
 
-fn with_pool(request: AdminRequest<'_>, pool: Option<u16>) -> AdminRequest<'_> {
-    match pool {
-        Some(pool) => request.query("pool", &pool.to_string()),
-        None => request,
-    }
-}
-
-async fn fetch_status(client: &S3Client, pool: Option<u16>) -> Result<Vec<LayoutStatus>, Error> {
+async fn fetch_status(client: &S3Client) -> Result<LayoutStatus, Error> {
     let request = AdminRequest::new(client, Method::GET, "layout/status");
-    Ok(with_pool(request, pool).read_json().await?)
+    Ok(request.read_json().await?)
 }
 
 /// Prints the progress whenever it changes. Fails if the plan is cancelled, or replaced by one that
@@ -224,9 +225,9 @@ async fn wait_until_settled(
     };
     let mut printed = None;
     loop {
-        let status = fetch_status(client, Some(plan.pool)).await?.pop();
-        let status = status.ok_or_else(|| Error::InvalidResponse("layout/status".to_owned()))?;
-        if plan.moves > 0 && status.planned_moves == 0
+        let status = fetch_status(client).await?;
+        if status.width != plan.after.width
+            || plan.moves > 0 && status.planned_moves == 0
             || status.settled && status.drives.iter().any(is_undrained)
         {
             let message = "the plan was cancelled or replaced: see `admin layout status`";
@@ -245,7 +246,6 @@ async fn wait_until_settled(
 
 fn format_plan(plan: &LayoutPlan) -> String {
     let LayoutPlan {
-        pool,
         moves,
         before,
         after,
@@ -260,7 +260,27 @@ fn format_plan(plan: &LayoutPlan) -> String {
             format!("{}/{}", after.reads, after.writes),
         ]
     };
+    let code = |summary: &LayoutSummary| {
+        format!(
+            "{}+{}",
+            summary.width.saturating_sub(summary.parity),
+            summary.parity
+        )
+    };
+    let heading = if before.width == after.width {
+        format!("Plan: {moves} positions to move, {bytes} ({percent:.1}% of the data)")
+    } else {
+        format!(
+            "Plan: change the width from {} to {}. All data is rewritten ({bytes} with parity).",
+            before.width, after.width
+        )
+    };
     let summary = vec![
+        [
+            "Erasure code (data+parity)".to_owned(),
+            code(before),
+            code(after),
+        ],
         [
             "Usable capacity".to_owned(),
             format_size(before.usable_bytes),
@@ -270,10 +290,7 @@ fn format_plan(plan: &LayoutPlan) -> String {
         tolerance("Racks", &before.racks, &after.racks),
         tolerance("Zones", &before.zones, &after.zones),
     ];
-    let mut sections = vec![
-        format!("Pool {pool}: {moves} positions to move, {bytes} ({percent:.1}% of the data)"),
-        format_table(["", "BEFORE", "AFTER"], summary),
-    ];
+    let mut sections = vec![heading, format_table(["", "BEFORE", "AFTER"], summary)];
     if !plan.drives.is_empty() {
         let rows = plan.drives.iter().map(|drive| {
             [
@@ -296,10 +313,24 @@ fn format_plan(plan: &LayoutPlan) -> String {
 
 fn format_progress(status: &LayoutStatus) -> String {
     let planned = status.planned_moves;
-    let progress = match status.pending_moves {
-        0 if status.settled => "settled".to_owned(),
-        0 => "waiting".to_owned(),
-        pending => format!(
+    let progress = match (&status.width_change, status.pending_moves) {
+        (Some(change), _) => format!(
+            "{} from width {} to {}, {} of 1024 slots left, {} objects rewritten ({} of {})",
+            if change.cancelled {
+                "returning"
+            } else {
+                "changing"
+            },
+            change.previous_width,
+            status.width,
+            change.pending_slots,
+            change.moved_objects,
+            format_size(change.moved_bytes),
+            format_size(change.total_bytes)
+        ),
+        (None, 0) if status.settled => "settled".to_owned(),
+        (None, 0) => "waiting".to_owned(),
+        (None, pending) => format!(
             "{} of {planned} positions moved ({} in total)",
             planned.saturating_sub(pending),
             format_size(status.planned_bytes)
@@ -308,7 +339,7 @@ fn format_progress(status: &LayoutStatus) -> String {
     let eta = status.eta_seconds.map_or_else(String::new, |seconds| {
         format!(", about {} min left", seconds.div_ceil(60).max(1))
     });
-    let mut lines = vec![format!("Pool {}: {progress}{eta}", status.pool)];
+    let mut lines = vec![format!("Layout: {progress}{eta}")];
     lines.extend(
         status
             .waiting_for
@@ -340,5 +371,10 @@ fn format_status(status: &LayoutStatus) -> String {
     });
     let heading = ["DRIVE", "ZONE", "RACK", "ROLE", "POSITIONS", "STATE"];
     let table = format_table(heading, rows.collect());
-    format!("{}\n{table}", format_progress(status))
+    format!(
+        "{}\nWidth: {}, with parity {}\n{table}",
+        format_progress(status),
+        status.width,
+        status.parity
+    )
 }

@@ -40,21 +40,19 @@ impl ParityCommand {
         match self {
             Self::Status { .. } => {
                 let request = AdminRequest::new(&client, Method::GET, "parity/status");
-                let pools: Vec<ParityStatus> = request.read_json().await?;
-                for pool in pools {
-                    session.output.print(json!(pool), format_status(&pool))?;
-                }
+                let status: ParityStatus = request.read_json().await?;
+                session
+                    .output
+                    .print(json!(status), format_status(&status))?;
             }
             Self::Apply { dry_run, force, .. } => {
                 let request = AdminRequest::new(&client, Method::POST, "parity/apply")
                     .query("dry-run", &dry_run.to_string())
                     .query("force", &force.to_string());
-                let plans: Vec<ParityPlan> = request.read_json().await?;
-                for plan in plans {
-                    session
-                        .output
-                        .print(json!(plan), format_plan(&plan, dry_run))?;
-                }
+                let plan: ParityPlan = request.read_json().await?;
+                session
+                    .output
+                    .print(json!(plan), format_plan(&plan, dry_run))?;
             }
         }
         warn_if_paused(session, &client, JobKind::Parity).await;
@@ -76,16 +74,15 @@ fn format_status(status: &ParityStatus) -> String {
         (true, failed) => format!("pending; {failed} versions failed, see `admin logs`"),
     };
     let mut lines = vec![
-        format!("Pool {}", status.pool),
-        format!("  New objects:    {}", format_parity(status.configured)),
-        format!("  Last applied:   {applied}"),
-        format!("  Reclaimed to:   {}", format_parity(status.retained)),
-        format!("  Scan:           {scan}"),
+        format!("New objects:    {}", format_parity(status.configured)),
+        format!("Last applied:   {applied}"),
+        format!("Reclaimed to:   {}", format_parity(status.retained)),
+        format!("Scan:           {scan}"),
     ];
     lines.extend(
         status
             .lowest_stored
-            .map(|parity| format!("  Lowest stored:  EC:{parity}")),
+            .map(|parity| format!("Lowest stored:  EC:{parity}")),
     );
     lines.join("\n")
 }
@@ -101,8 +98,7 @@ fn format_plan(plan: &ParityPlan, dry_run: bool) -> String {
         "This fits on the drives."
     };
     format!(
-        "Pool {}: {}\n  Rewrites up to {} versions ({}), and needs about {} more space.\n  {outcome}",
-        plan.pool,
+        "{}\n  Rewrites up to {} versions ({}), and needs about {} more space.\n  {outcome}",
         format_parity(plan.parity),
         plan.versions,
         format_size(plan.bytes),

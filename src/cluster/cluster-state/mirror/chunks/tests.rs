@@ -1,6 +1,5 @@
 //! Tests of large snapshots and large backlogs, on drives that limit writes and lose power.
 
-use std::collections::BTreeSet;
 use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
@@ -81,14 +80,9 @@ struct Node {
 }
 
 impl Node {
-    /// Creates one drive in each of the listed pools.
-    fn new(pools: &[u16]) -> Self {
-        let memory_drive = |(drive_index, &pool)| {
-            let identity = MemoryDrive::at(0, drive_index).identity();
-            MemoryDrive::new(Identity { pool, ..identity }, 0)
-        };
+    fn new(drives: u8) -> Self {
         Self {
-            memory_drives: (0..).zip(pools).map(memory_drive).collect(),
+            memory_drives: (0..drives).map(MemoryDrive::at).collect(),
             writes_left: Arc::new(AtomicUsize::new(usize::MAX)),
             cipher: StateCipher::new(&ClusterSecret::from_bytes([7; 32])),
         }
@@ -124,6 +118,16 @@ impl Node {
 
     async fn restart(&self) -> Mutex<Mirror> {
         Mutex::new(self.try_restart().await.unwrap().0)
+    }
+
+    async fn restart_with_peers(&self) -> Mutex<Mirror> {
+        let scan = MirrorScan::read(
+            self.drives(),
+            self.cipher.clone(),
+            PeerFallback::Available,
+            0,
+        );
+        Mutex::new(scan.await.unwrap().open().await.unwrap().0)
     }
 
     /// Reads the records that one drive holds by itself.
@@ -163,7 +167,7 @@ async fn a_crash_at_any_write_leaves_a_whole_snapshot_and_no_garbage() {
     // Two chunks, the manifest and the cleanup, on three drives.
     for writes in 0..=12 {
         for offline in [0, 2] {
-            let node = Node::new(&[0; 3]);
+            let node = Node::new(3);
             let mirror = node.restart().await;
             store(&mirror, snapshot(1)).await.unwrap();
             node.writes_left.store(writes, Ordering::SeqCst);
@@ -187,7 +191,7 @@ async fn a_crash_at_any_write_leaves_a_whole_snapshot_and_no_garbage() {
 
 #[tokio::test]
 async fn a_drive_without_all_chunks_gets_no_manifest_and_does_not_count() {
-    let node = Node::new(&[0; 3]);
+    let node = Node::new(3);
     let mirror = node.restart().await;
     node.memory_drives[2].inject_fault(Fault::Full);
     store(&mirror, snapshot(1)).await.unwrap();
@@ -212,7 +216,7 @@ async fn a_drive_without_all_chunks_gets_no_manifest_and_does_not_count() {
 
 #[tokio::test]
 async fn an_empty_drive_receives_a_large_snapshot_and_backlog() {
-    let node = Node::new(&[0; 3]);
+    let node = Node::new(3);
     let mirror = node.restart().await;
     store(&mirror, snapshot(1)).await.unwrap();
     write_backlog(&mirror, 1).await;
@@ -227,7 +231,7 @@ async fn an_empty_drive_receives_a_large_snapshot_and_backlog() {
 
 #[tokio::test]
 async fn damaged_chunks_are_read_from_another_drive_and_repaired() {
-    let node = Node::new(&[0; 2]);
+    let node = Node::new(2);
     store(&node.restart().await, snapshot(1)).await.unwrap();
     for (memory_drive, key) in node.memory_drives.iter().zip(node.chunk_keys(0).await) {
         // Only the hash in the manifest reveals this one.
@@ -246,7 +250,7 @@ async fn damaged_chunks_are_read_from_another_drive_and_repaired() {
 
 #[tokio::test]
 async fn a_small_snapshot_replaces_the_chunks_of_a_large_one() {
-    let node = Node::new(&[0]);
+    let node = Node::new(1);
     let mirror = node.restart().await;
     store(&mirror, snapshot(1)).await.unwrap();
     store(&mirror, "small".into()).await.unwrap();
@@ -255,11 +259,11 @@ async fn a_small_snapshot_replaces_the_chunks_of_a_large_one() {
 }
 
 #[tokio::test]
-async fn a_returning_pool_counts_only_after_its_last_write() {
+async fn a_returning_drive_of_a_pair_counts_only_after_its_last_write() {
     // Two chunks, the mark, three batches, and the removal of the mark.
     for writes in 0..=7 {
-        let node = Node::new(&[0, 1]);
-        let mirror = node.restart().await;
+        let node = Node::new(2);
+        let mirror = node.restart_with_peers().await;
         write_backlog(&mirror, 1).await;
         let old = node.read_alone(1).await.unwrap();
         node.set_offline(&[1]);
@@ -268,7 +272,7 @@ async fn a_returning_pool_counts_only_after_its_last_write() {
         let new = node.read_alone(0).await.unwrap();
         node.set_offline(&[]);
         node.writes_left.store(writes, Ordering::SeqCst);
-        let _ = mirror.lock().await.refresh_pools().await;
+        let _ = mirror.lock().await.refresh_pair().await;
         match (writes, node.read_alone(1).await) {
             (0..=2, Ok(records)) => assert!(records == old),
             (3..=6, Err(Error::TooFewDrives)) => {}
@@ -278,7 +282,7 @@ async fn a_returning_pool_counts_only_after_its_last_write() {
         node.restart()
             .await
             .into_inner()
-            .refresh_pools()
+            .refresh_pair()
             .await
             .unwrap();
         assert!(node.read_alone(1).await.unwrap() == new);
@@ -286,73 +290,61 @@ async fn a_returning_pool_counts_only_after_its_last_write() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_full_pool_is_excluded_until_it_has_space() {
-    for pools in [[0, 0, 1], [0, 1, 1]] {
-        let node = Node::new(&pools);
-        let mirror = node.restart().await;
-        write_backlog(&mirror, 1).await;
-        let full = || {
-            node.memory_drives
-                .iter()
-                .filter(|drive| drive.identity().pool == 0)
-        };
-        full().for_each(|memory_drive| memory_drive.inject_fault(Fault::Full));
-        store(&mirror, snapshot(1)).await.unwrap();
-        write_backlog(&mirror, 2).await;
-        assert_eq!(node.read_alone(0).await.unwrap()["log/0"][0], 1);
+async fn a_full_drive_of_a_pair_is_excluded_until_it_has_space() {
+    let node = Node::new(2);
+    let mirror = node.restart_with_peers().await;
+    write_backlog(&mirror, 1).await;
+    node.memory_drives[0].inject_fault(Fault::Full);
+    store(&mirror, snapshot(1)).await.unwrap();
+    write_backlog(&mirror, 2).await;
+    assert_eq!(node.read_alone(0).await.unwrap()["log/0"][0], 1);
 
-        // The outdated copy is not used when the other pool is missing.
-        node.set_offline(&Vec::from_iter(
-            (0..3).filter(|drive_index| pools[*drive_index] == 1),
-        ));
-        assert!(matches!(node.try_restart().await, Err(Error::TooFewDrives)));
-        node.set_offline(&[]);
-        let mirror = node.restart().await;
-        store(&mirror, snapshot(2)).await.unwrap();
+    // The outdated copy is not used when the other drive is missing.
+    node.set_offline(&[1]);
+    assert!(matches!(node.try_restart().await, Err(Error::TooFewDrives)));
+    node.set_offline(&[]);
+    let mirror = node.restart_with_peers().await;
+    store(&mirror, snapshot(2)).await.unwrap();
 
-        full().for_each(|memory_drive| memory_drive.clear_fault(Fault::Full));
-        tokio::time::sleep(Duration::from_secs(11)).await;
-        mirror.lock().await.refresh_pools().await.unwrap();
-        let records = node.read_alone(0).await.unwrap();
-        assert!(records[SNAPSHOT] == snapshot(2) && records["log/0"][0] == 2);
-    }
+    node.memory_drives[0].clear_fault(Fault::Full);
+    tokio::time::sleep(Duration::from_secs(11)).await;
+    mirror.lock().await.refresh_pair().await.unwrap();
+    let records = node.read_alone(0).await.unwrap();
+    assert!(records[SNAPSHOT] == snapshot(2) && records["log/0"][0] == 2);
 }
 
 #[tokio::test]
-async fn records_that_only_a_full_pool_holds_survive_its_exclusion() {
-    let node = Node::new(&[0, 0, 1]);
-    let mirror = node.restart().await;
+async fn records_that_only_a_full_drive_holds_survive_its_exclusion() {
+    let node = Node::new(2);
+    let mirror = node.restart_with_peers().await;
     write_backlog(&mirror, 1).await;
-    node.memory_drives[2].wipe();
-    node.memory_drives[..2]
-        .iter()
-        .for_each(|drive| drive.inject_fault(Fault::Full));
+    node.memory_drives[1].wipe();
+    node.memory_drives[0].inject_fault(Fault::Full);
     store(&mirror, snapshot(1)).await.unwrap();
     assert!(node.try_restart().await.unwrap().1.contains_key("log/0"));
 }
 
 #[tokio::test]
-async fn no_pool_is_excluded_if_all_are_full() {
-    let node = Node::new(&[0, 0, 1]);
-    let mirror = node.restart().await;
+async fn no_drive_is_excluded_if_both_are_full() {
+    let node = Node::new(2);
+    let mirror = node.restart_with_peers().await;
     node.memory_drives
         .iter()
         .for_each(|memory_drive| memory_drive.inject_fault(Fault::Full));
     let stored = store(&mirror, snapshot(1)).await;
     assert!(matches!(stored, Err(Error::Snapshot(_))));
-    assert_eq!(mirror.lock().await.drives.len(), 3);
+    assert_eq!(mirror.lock().await.drives.len(), 2);
 }
 
 #[tokio::test]
 async fn only_a_cluster_node_discards_its_copy_when_a_chunk_is_lost() {
-    let node = Node::new(&[0]);
+    let node = Node::new(1);
     store(&node.restart().await, snapshot(1)).await.unwrap();
     let key = node.chunk_keys(0).await.remove(0);
     let value = None;
     let removal = vec![MetaWrite { key, value }];
     node.memory_drives[0].meta_write(removal).await.unwrap();
-    let added = BTreeSet::new();
-    let read = |fallback| MirrorScan::read(node.drives(), &added, node.cipher.clone(), fallback, 0);
+    let read = |fallback| MirrorScan::read(node.drives(), node.cipher.clone(), fallback, 0);
     for fallback in [PeerFallback::None, PeerFallback::AcceptStale] {
         assert!(matches!(read(fallback).await, Err(Error::MissingRecord(_))));
     }

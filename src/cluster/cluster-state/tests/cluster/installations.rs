@@ -18,7 +18,7 @@ async fn assert_all_have(cluster: &Cluster, nodes: &[u64], bucket: &str) {
 async fn replaced_machine_cannot_elect_a_node_that_missed_entries() {
     let mut cluster = Cluster::bootstrap(3).await;
     cluster.crash(3).await;
-    let old_drives = cluster.swap_drives(3, vec![MemoryDrive::at(9, 0)]);
+    let old_drives = cluster.swap_drives(3, vec![MemoryDrive::at(0)]);
     cluster.start(3).await;
     cluster.node(3).wait_ready(TIMEOUT).await.unwrap();
     cluster.crash(2).await;
@@ -127,7 +127,7 @@ async fn nodes_without_their_mounts_neither_bootstrap_nor_reject_the_real_drives
     for node in 1..=3 {
         cluster.crash(node).await;
     }
-    let real = [1, 2].map(|node| (node, cluster.swap_drives(node, vec![MemoryDrive::at(9, 0)])));
+    let real = [1, 2].map(|node| (node, cluster.swap_drives(node, vec![MemoryDrive::at(0)])));
     cluster.start(1).await;
     cluster.start(2).await;
     assert!(cluster.node(1).wait_ready(TIMEOUT).await.is_err());

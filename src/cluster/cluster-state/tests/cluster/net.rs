@@ -167,16 +167,7 @@ pub(crate) struct Cluster {
 impl Cluster {
     /// Creates a cluster without starting its nodes.
     pub(crate) fn new(nodes: u64) -> Self {
-        let memory_drive =
-            |node: u64, drive_index: u8| MemoryDrive::at(u16::try_from(node).unwrap(), drive_index);
-        let drives = |node| {
-            (
-                node,
-                (0..3)
-                    .map(|drive_index| memory_drive(node, drive_index))
-                    .collect(),
-            )
-        };
+        let drives = |node| (node, (0..3).map(MemoryDrive::at).collect());
         Self {
             net: Arc::default(),
             positions: BTreeMap::new(),
@@ -226,18 +217,12 @@ impl Cluster {
 
     pub(crate) async fn start(&self, node: u64) {
         let net = Arc::clone(&self.net);
-        let in_pool = NodeConfig {
-            pools: [0].into(),
-            ..NodeConfig::default()
-        };
         let config = ClusterStateConfig {
             wall_clock: cluster_state::system_clock(),
             position_store: self
                 .positions
                 .get(&node)
                 .map(|store| Arc::clone(store) as _),
-            added_drives: Default::default(),
-            has_removed_drives: false,
             was_bootstrapped: self.was_bootstrapped,
             snapshot_every: cluster_state::SNAPSHOT_INTERVAL_ENTRIES,
             drives: self.drives(node),
@@ -246,7 +231,7 @@ impl Cluster {
             nodes: self
                 .drives
                 .keys()
-                .map(|node| (*node, in_pool.clone()))
+                .map(|node| (*node, NodeConfig::default()))
                 .collect(),
             removed_nodes: Default::default(),
             transport: Arc::new(TestTransport {

@@ -282,16 +282,14 @@ impl SarsenRpc {
         let identity = Identity {
             deployment: DeploymentId::from_bytes([1; 16]),
             drive: DriveId::from_bytes([2; 16]),
-            pool: 0,
-            set: 0,
-            drive_index: 0,
+            number: 0,
         };
         let server = RpcServer::new(NodeId::new(2));
         let memory = StubDrive {
             identity: identity.clone(),
             frame: frame.clone(),
         };
-        server.attach_drive((0, 0, 0), Arc::new(memory));
+        server.attach_drive(0, Arc::new(memory));
         let listener = TcpListener::bind("127.0.0.1:0")
             .await
             .expect("failed to bind");

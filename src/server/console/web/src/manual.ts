@@ -25,7 +25,6 @@ const HELP_PAGES = new Map([
   ["cluster/drives", "operate/replace-drive.md"],
   ["cluster/heal", "operate/heal.md"],
   ["cluster/layout", "operate/layout.md"],
-  ["cluster/pools", "operate/decommission.md"],
   ["cluster/update", "operate/update.md"],
   ["activity", "monitor/metrics.md"],
   ["activity/busiest", "operate/tenants.md"],

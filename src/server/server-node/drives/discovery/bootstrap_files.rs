@@ -40,7 +40,7 @@ pub fn maintain_bootstrap_files(
         loop {
             let state = cluster_state.view();
             let in_use = used.borrow_and_update().clone();
-            let holders = share_holders(&topology, &state);
+            let holders = share_holders(&topology);
             let identities: Vec<_> = holders.iter().map(|handle| handle.identity()).collect();
             let open: Vec<_> = topology
                 .local_handles()
@@ -54,7 +54,7 @@ pub fn maintain_bootstrap_files(
                 let done = spawn_blocking(move || {
                     let is_persisted = task_topology.persist_required_keys(&state.keys, &in_use);
                     let shares = matches!(task_topology.secret_location, SecretLocation::Shares);
-                    (!shares || task_topology.redistribute_shares(&state)) && is_persisted
+                    (!shares || task_topology.redistribute_shares()) && is_persisted
                 });
                 is_done = done.await.unwrap_or(false);
                 last = current;

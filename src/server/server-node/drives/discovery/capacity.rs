@@ -1,26 +1,20 @@
-//! Refuses to create a pool on file systems that are too small to store an object.
+//! Refuses to format a new node on file systems that are too small to store an object.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
-use drive::{MIN_DRIVE_BYTES, PathState};
+use drive::MIN_DRIVE_BYTES;
 
 use crate::drives::discovery::DiscoveryError;
-use crate::drives::discovery::inspect::{DriveDir, drive_format};
+use crate::drives::discovery::inspect::{DriveDir, is_blank};
 
-/// Checks the directories of pools that have no formatted drive on this node.
+/// Checks the directories of a node that has no formatted drive.
 ///
 /// Replacements are not checked, because one unsuitable drive must not keep a node from starting.
 pub(super) fn check_capacity(dirs: &[DriveDir]) -> Result<(), DiscoveryError> {
-    let existing = dirs.iter().filter(|dir| drive_format(&dir.found).is_some());
-    let existing: BTreeSet<u16> = existing.map(|dir| dir.pool).collect();
-    let is_new = |dir: &&DriveDir| {
-        !existing.contains(&dir.pool)
-            && matches!(dir.found, PathState::Empty { .. } | PathState::Missing)
-    };
     let mut by_device: BTreeMap<u64, (&Path, u64, u64)> = BTreeMap::new();
-    for dir in dirs.iter().filter(is_new) {
+    for dir in dirs.iter().filter(|dir| is_blank(dir)) {
         if let Some((device, size)) = dir.path.ancestors().find_map(file_system) {
             let (_, _, needed) = by_device.entry(device).or_insert((&dir.path, size, 0));
             *needed += MIN_DRIVE_BYTES;

@@ -3,21 +3,18 @@
 //! The evidence has to be off the drives: `/etc/fstab`, and a record in the state directory or, by
 //! default, in the home directory (decision 0075).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
-use cluster_state::{ClusterState, State};
 use drive::{FormatLevel, PathState, TooOld};
-use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
 use server_config::Config;
 use support::write_atomic;
-use tokio::task::spawn_blocking;
 use types::DeploymentId;
 
+use crate::cluster::registry::{Registry, write_registry};
 use crate::drives::discovery::{DiscoveryError, INSPECT_TIMEOUT, Topology, run_parallel};
 
 const FILE_NAME: &str = "deployment.json";
@@ -32,25 +29,16 @@ struct Contents {
     deployment: String,
     /// The mount points that have held this node's drives.
     mounts: BTreeSet<PathBuf>,
-    /// The directories of this node's drives at its last start.
+    /// The directories of this node's drives.
     drives: BTreeSet<PathBuf>,
-    /// The pools that may hold data, by number. `server --check` cannot read the cluster state.
-    pools: BTreeMap<u16, RecordedPool>,
-}
-
-/// A pool as it was configured while this node last ran.
-#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) struct RecordedPool {
-    /// Its drive arguments.
-    pub(super) pattern: String,
-    #[serde(default)]
-    pub(super) drives: usize,
+    /// Leads to the other drives if those in the arguments have failed.
+    registry: Option<Registry>,
 }
 
 /// Returns the directory for the records of the node with these drives.
 ///
 /// Several nodes and hosts can share a home directory. A node's record is the one that lists any of
-/// its drives, so that it is still found after pools are added or removed.
+/// its drives, so that it is still found after drives are added or removed.
 fn find_directory(config: &Config, drives: &BTreeSet<PathBuf>) -> Option<PathBuf> {
     if config.state_dir.is_some() {
         return config.state_dir.clone();
@@ -93,51 +81,45 @@ pub fn is_new_machine(state_dir: Option<&Path>, drives: &[PathBuf]) -> bool {
         .all(|state| matches!(state, Some(PathState::Empty { .. } | PathState::Missing)))
 }
 
-/// Keeps the record's list of pools up to date. Never returns while the cluster state is open.
-pub fn record_pools(
-    topology: Arc<Topology>,
-    cluster_state: Arc<ClusterState>,
-) -> BoxFuture<'static, ()> {
-    Box::pin(async move {
-        let mut changes = cluster_state.watch_applied();
-        let mut recorded = BTreeMap::new();
-        changes.mark_changed();
-        while let Some(directory) = &topology.record_dir
-            && changes.changed().await.is_ok()
-        {
-            let path = directory.join(FILE_NAME);
-            let pools = pools_in_use(&topology, &cluster_state.view());
-            if pools != recorded {
-                recorded.clone_from(&pools);
-                let update = move || {
-                    write_json(
-                        &path,
-                        &Contents {
-                            pools,
-                            ..read(&path)?
-                        },
-                    )
-                };
-                // Startup has logged a warning if the directory is not writable.
-                let _ = spawn_blocking(update).await;
-            }
-        }
-    })
+/// Returns the registry in the record of the node with these drives. Blocks.
+pub(crate) fn recorded_registry<'a>(
+    config: &Config,
+    drives: impl Iterator<Item = &'a PathBuf>,
+) -> Option<Registry> {
+    let Contents {
+        deployment,
+        registry,
+        ..
+    } = DeploymentRecord::load(config, drives).contents;
+    registry.filter(|registry| registry.deployment == deployment)
 }
 
-fn pools_in_use(topology: &Topology, state: &State) -> BTreeMap<u16, RecordedPool> {
-    let mut pools = BTreeMap::new();
-    for set in topology.sets() {
-        let pool = set.id.0;
-        let pattern = set.pattern.clone();
-        if state.has_pool(pool) && !state.pools.is_decommissioned(pool) {
-            pools
-                .entry(pool)
-                .or_insert(RecordedPool { pattern, drives: 0 })
-                .drives += set.drives.len();
+impl Topology {
+    /// Writes a registry to the open drives and the record. Returns whether most of those drives
+    /// have it. Blocks.
+    pub(crate) fn store_registry(&self, registry: &Registry) -> bool {
+        let written = self.on_open_drives(|_| {
+            let text = registry.to_json();
+            move |path: &Path| write_registry(path, &text)
+        });
+        if let Some(path) = self
+            .record_dir
+            .as_ref()
+            .map(|directory| directory.join(FILE_NAME))
+            && let Ok(mut contents) = read(&path)
+            && contents.registry.as_ref() != Some(registry)
+        {
+            contents.registry = Some(registry.clone());
+            contents
+                .drives
+                .extend(self.local_handles().map(|handle| handle.path().to_owned()));
+            if let Err(error) = write_json(&path, &contents) {
+                tracing::warn!(path = %path.display(), %error, "failed to record the cluster registry");
+            }
         }
+        let written = written.into_iter().flatten();
+        2 * written.clone().filter(|written| *written).count() > written.count()
     }
-    pools
 }
 
 /// The state directory's record of the deployment that this node belongs to.
@@ -179,10 +161,6 @@ impl DeploymentRecord {
 
     pub(super) fn directory(&self) -> Option<PathBuf> {
         Some(self.path.as_ref()?.parent()?.to_owned())
-    }
-
-    pub(super) fn pools(&self) -> &BTreeMap<u16, RecordedPool> {
-        &self.contents.pools
     }
 
     pub(super) fn deployment(&self) -> Option<DeploymentId> {

@@ -17,18 +17,12 @@ pub enum DiscoveryError {
         /// A description of its contents.
         found: String,
     },
-    /// Too few drives of a set can be read.
-    #[error(
-        "pool {pool}, set {set}: {usable} of {drives} drives can be used, and reading needs {needed} ({reason})"
-    )]
+    /// Too few drives of a single node can be read.
+    #[error("{usable} of {drives} drives can be used, and reading needs {needed} ({reason})")]
     TooFewDrives {
-        /// The pool, from 0.
-        pool: u16,
-        /// The set, from 0.
-        set: u16,
         /// Drives that can be used.
         usable: usize,
-        /// Drives of the set.
+        /// Drives of this node.
         drives: usize,
         /// Drives needed.
         needed: usize,
@@ -43,17 +37,6 @@ pub enum DiscoveryError {
         /// Why the first drive was rejected.
         reason: String,
     },
-    /// The configured erasure set size differs from the formatted one.
-    #[error("{}: the erasure set was formatted with {formatted} drives, but {configured} are \
-         configured; list all original drives, and add new drives with `sarsen admin layout add`", path.display())]
-    SetSize {
-        /// One of the drives.
-        path: PathBuf,
-        /// The set size recorded on the drive.
-        formatted: usize,
-        /// The set size implied by the drive arguments.
-        configured: usize,
-    },
     /// A file system cannot hold the preallocated logs of the new drives on it.
     #[error("{}: the file system is too small: it has {size_mib} MiB, and the drives on it need at least {needed_mib} MiB; use a larger volume", path.display())]
     TooSmall {
@@ -63,16 +46,6 @@ pub enum DiscoveryError {
         size_mib: u64,
         /// The minimum for all new drives on it.
         needed_mib: u64,
-    },
-    /// A new pool tolerates fewer failures than an existing one.
-    #[error(
-        "refusing a weaker pool: {new}, but {existing}. Give it more drives or nodes, or pass --allow-weaker-pool"
-    )]
-    WeakerPool {
-        /// The new pool and its tolerance.
-        new: String,
-        /// The existing pool and its tolerance.
-        existing: String,
     },
     /// A path is on an unsupported file system.
     #[error("{}: {reason}", path.display())]
@@ -119,9 +92,14 @@ pub enum DiscoveryError {
     /// Two deployments have half of the drives each.
     #[error("half of the drives belong to deployment {0} and half to {1}: unmount the wrong ones")]
     Ambiguous(DeploymentId, DeploymentId),
-    /// The drive arguments cannot define a pool.
-    #[error("{0}")]
-    Arguments(String),
+    /// The drive arguments cannot define a new deployment.
+    #[error(transparent)]
+    Arguments(#[from] placement::Error),
+    /// No drive of a single node is formatted, but a directory still has a registry.
+    #[error(
+        "no drive is formatted, but sarsen.registry names deployment {0}: mount its drives, or empty the directories to create a new deployment"
+    )]
+    OnlyRegistry(DeploymentId),
     /// The registry has none of the drives that the arguments give this node.
     #[error(
         "this node's drives were removed from the deployment, or never added: list its registered drives, or erase these and register them with `sarsen admin layout add`"

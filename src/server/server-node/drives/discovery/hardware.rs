@@ -1,7 +1,6 @@
 //! The part of the topology that changes when drives and nodes are added or removed online.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::PathBuf;
+use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use cluster_state::{MirrorMembers, NodeConfig};
@@ -9,9 +8,9 @@ use drive::Drive;
 use server_config::NodeAddress;
 use types::NodeId;
 
-use crate::cluster::registry::{NO_NODE, Registry};
-use crate::drives::discovery::{SetLayout, Topology};
-use crate::drives::drive_handle::{DriveHandle, UNKNOWN_DRIVE_ID, identity_at};
+use crate::cluster::registry::{DriveGroup, NO_NODE, Registry};
+use crate::drives::discovery::Topology;
+use crate::drives::drive_handle::{DriveHandle, unidentified};
 use crate::drives::offline_drive::OfflineDrive;
 
 /// The drives and nodes under one registry.
@@ -20,23 +19,13 @@ use crate::drives::offline_drive::OfflineDrive;
 /// enough to keep all versions until the process exits.
 #[derive(Default)]
 pub(crate) struct Hardware {
-    pub(crate) sets: Vec<SetLayout<Arc<DriveHandle>>>,
+    pub(crate) drives: Vec<Arc<DriveHandle>>,
     pub(crate) nodes: BTreeMap<NodeId, NodeAddress>,
     pub(crate) registry: Registry,
-    /// The paths in this node's arguments. Only the first value of the chain has them.
-    pub(crate) argument_paths: BTreeSet<PathBuf>,
     pub(crate) next: OnceLock<Box<Self>>,
 }
 
 impl Topology {
-    /// Returns a drive's number in the layout of its pool.
-    pub(crate) fn number_of(&self, identity: &drive::Identity) -> u16 {
-        let first = self.sets().iter().find(|set| set.id.0 == identity.pool);
-        let width = first.map_or(0, |set| set.classes.standard.drives());
-        u16::try_from(usize::from(identity.set) * width + usize::from(identity.drive_index))
-            .unwrap_or(u16::MAX)
-    }
-
     fn newest(&self) -> &Hardware {
         let mut newest = &self.hardware;
         while let Some(next) = newest.next.get() {
@@ -45,10 +34,9 @@ impl Topology {
         newest
     }
 
-    /// Returns the sets of all pools, including remote and removed drives. A set keeps its index,
-    /// and the last one of a pool may be partial.
-    pub fn sets(&self) -> &[SetLayout<Arc<DriveHandle>>] {
-        &self.newest().sets
+    /// Returns all drives by number, including remote and removed ones.
+    pub fn all_handles(&self) -> &[Arc<DriveHandle>] {
+        &self.newest().drives
     }
 
     /// Returns the newest registry that this node knows.
@@ -56,31 +44,15 @@ impl Topology {
         &self.newest().registry
     }
 
-    /// Returns all drives, including removed ones, with their pools and numbers.
-    pub(crate) fn numbered_drives(&self) -> impl Iterator<Item = ((u16, u16), &Arc<DriveHandle>)> {
-        self.sets().iter().flat_map(|set| {
-            let width = u16::try_from(set.classes.standard.drives()).unwrap_or(0);
-            (set.id.1 * width..)
-                .map(|drive| (set.id.0, drive))
-                .zip(&set.drives)
-        })
-    }
-
-    /// Returns the drives of a pool that have not been removed, with their numbers.
-    pub fn pool_drives(&self, pool: u16) -> impl Iterator<Item = (u16, &Arc<DriveHandle>)> {
-        let drives = self
-            .numbered_drives()
-            .filter(move |(drive, handle)| drive.0 == pool && !handle.is_removed());
-        drives.map(|((_, drive), handle)| (drive, handle))
+    /// Returns the groups of drives, in the order in which they were added.
+    pub fn drive_groups(&self) -> &[DriveGroup] {
+        &self.registry().groups
     }
 
     /// Returns a drive by its number, unless it was removed.
-    pub fn drive(&self, pool: u16, drive: u16) -> Option<&Arc<DriveHandle>> {
-        let mut sets = self.sets().iter().filter(|set| set.id.0 == pool).peekable();
-        let (drive, width) = (usize::from(drive), sets.peek()?.classes.standard.drives());
-        sets.nth(drive / width)?
-            .drives
-            .get(drive % width)
+    pub fn drive(&self, number: u16) -> Option<&Arc<DriveHandle>> {
+        self.all_handles()
+            .get(usize::from(number))
             .filter(|handle| !handle.is_removed())
     }
 
@@ -114,21 +86,22 @@ impl Topology {
 
     /// Returns the local drives that must not be unplugged or removed even if they are empty, each with
     /// cause and remedy.
-    pub(crate) fn pinned_drives(&self) -> Vec<((u16, u16), String)> {
-        let local = Vec::from_iter(
-            self.numbered_drives()
-                .filter(|(_, handle)| handle.node() == self.node_id && !handle.is_removed()),
-        );
-        let is_argument =
-            |handle: &DriveHandle| self.hardware.argument_paths.contains(handle.path());
-        // A start finds the registry, and through it the other drives, only at the paths in its arguments.
-        let keeps_argument = local
-            .iter()
-            .any(|(_, handle)| is_argument(handle) && handle.stores_state());
-        let find_cause = |(pool, drive), handle: &DriveHandle| {
-            let registered = self.registry().path_of(pool, drive)?;
-            let mut others = local.iter().filter(|(other, _)| *other != (pool, drive));
-            if registered != handle.path() || others.any(|(_, other)| other.path() == registered) {
+    pub(crate) fn pinned_drives(&self) -> Vec<(u16, String)> {
+        let is_argument = |handle: &DriveHandle| {
+            self.arguments
+                .local_paths()
+                .any(|path| path == handle.path())
+        };
+        // A start needs a registered drive in its arguments.
+        let keeps_argument = self
+            .local_handles()
+            .any(|handle| is_argument(handle) && handle.stores_state());
+        let find_cause = |handle: &DriveHandle| {
+            let registered = self.registry().path_of(handle.number())?;
+            let mut others = self
+                .local_handles()
+                .filter(|other| other.number() != handle.number());
+            if registered != handle.path() || others.any(|other| other.path() == registered) {
                 Some(
                     "the drives of its node have changed places; mount each at its original path, and restart the node",
                 )
@@ -136,9 +109,8 @@ impl Topology {
                 (is_argument(handle) && !keeps_argument).then_some("its node's arguments name none of the remaining drives; add them there, and restart the node")
             }
         };
-        local
-            .iter()
-            .filter_map(|(drive, handle)| Some((*drive, find_cause(*drive, handle)?.to_owned())))
+        self.local_handles()
+            .filter_map(|handle| Some((handle.number(), find_cause(handle)?.to_owned())))
             .collect()
     }
 
@@ -151,16 +123,7 @@ impl Topology {
     }
 
     pub(crate) fn raft_nodes(&self) -> BTreeMap<u64, NodeConfig> {
-        let config = |(node, address): (NodeId, String)| {
-            let drives = self.handles().filter(|handle| handle.node() == node);
-            (
-                node.as_u64(),
-                NodeConfig {
-                    address,
-                    pools: drives.map(|handle| handle.identity().pool).collect(),
-                },
-            )
-        };
+        let config = |(node, address): (NodeId, String)| (node.as_u64(), NodeConfig { address });
         self.addresses().into_iter().map(config).collect()
     }
 
@@ -172,60 +135,37 @@ impl Topology {
         if registry.version() <= current.registry.version() {
             return added;
         }
-        let mut sets = current.sets.clone();
-        for first in current
-            .sets
-            .iter()
-            .filter(|set| set.id.1 == 0 && registry.is_edited(set.id.0))
-        {
-            let endpoints = registry.endpoints(first.id.0);
-            for (number, endpoints) in (0..).zip(endpoints.chunks(first.classes.standard.drives()))
-            {
-                let id = (first.id.0, number);
-                if sets.iter().all(|set| set.id != id) {
-                    sets.push(SetLayout {
-                        id,
-                        drives: Vec::new(),
-                        ..first.clone()
-                    });
+        for (number, endpoint) in (0..).zip(registry.endpoints()) {
+            if let Some(handle) = current.drives.get(usize::from(number)) {
+                if endpoint.node == NO_NODE {
+                    handle.mark_removed();
                 }
-                let Some(set) = sets.iter_mut().find(|set| set.id == id) else {
-                    continue;
-                };
-                for (index, endpoint) in endpoints.iter().cloned().enumerate() {
-                    if let Some(handle) = set.drives.get(index) {
-                        if endpoint.node == NO_NODE {
-                            handle.mark_removed();
-                        }
-                        continue;
-                    }
-                    let identity = identity_at(self.deployment, id, index, UNKNOWN_DRIVE_ID);
-                    let handle = Arc::new(if endpoint.node == self.node_id {
-                        DriveHandle::new_offline(endpoint, identity, &self.traces)
-                    } else {
-                        DriveHandle::new_remote(
-                            endpoint,
-                            Arc::new(OfflineDrive::new(identity, "its node is not connected yet")),
-                        )
-                    });
-                    handle.set_stores_state(false);
-                    set.drives.push(Arc::clone(&handle));
-                    added.push(handle);
-                }
+                continue;
             }
+            let identity = unidentified(self.deployment, number);
+            let handle = if endpoint.node == self.node_id {
+                DriveHandle::new_offline(endpoint, identity, &self.traces)
+            } else {
+                DriveHandle::new_remote(
+                    endpoint,
+                    Arc::new(OfflineDrive::new(identity, "its node is not connected yet")),
+                )
+            };
+            handle.set_stores_state(false);
+            added.push(Arc::new(handle));
         }
+        let drives = [&current.drives[..], &added].concat();
         added.retain(|handle| !handle.is_removed());
-        let mut nodes = current.nodes.clone();
-        nodes.retain(|node, _| !registry.removed_nodes.contains(&node.as_u64()));
         let scheme = current.nodes.values().next().map(|node| node.scheme);
-        for node in added.iter().map(|handle| handle.node()) {
-            if let Some(address) = scheme.and_then(|scheme| registry.address(node, scheme)) {
-                nodes.entry(node).or_insert(address);
-            }
-        }
+        let mut nodes = scheme
+            .map(|scheme| registry.addresses(scheme))
+            .unwrap_or_default();
+        // A running node keeps the addresses with which it started.
+        nodes.extend(current.nodes.clone());
+        nodes.retain(|node, _| !registry.removed_nodes.contains(&node.as_u64()));
         current.next.get_or_init(|| {
             Box::new(Hardware {
-                sets,
+                drives,
                 nodes,
                 registry,
                 ..Hardware::default()

@@ -1,6 +1,6 @@
 //! Inspects this node's drive directories and decides which of them are usable.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::mpsc;
@@ -11,10 +11,9 @@ use drive::{BootstrapFile, DriveFormat, PathState, inspect, inspect_unused};
 use rustix::io::Errno;
 use server_config::Endpoint;
 use server_host::fs_check::{FsPolicy, unsupported_fs};
-use types::{DeploymentId, NodeId};
+use types::{DeploymentId, Geometry, NodeId};
 
-use crate::cluster::registry::NO_NODE;
-use crate::drives::discovery::sets::{SetLayout, find_position};
+use crate::cluster::registry::{Arguments, NO_NODE};
 use crate::drives::discovery::{DiscoveryError, check_outside_minio};
 use crate::drives::drive_handle::REMOVED_REASON;
 use crate::drives::rows::drives_to_read;
@@ -28,9 +27,8 @@ const STRAGGLER_TIMEOUTS: u32 = 15;
 /// A configured drive directory and its contents.
 pub(super) struct DriveDir {
     pub(super) path: PathBuf,
-    pub(super) pool: u16,
-    pub(super) set: usize,
-    pub(super) index: usize,
+    /// The number of the drive that is registered at this path.
+    pub(super) number: u16,
     pub(super) found: PathState,
     /// For a drive that was formatted but never opened, what `found` would be after unformatting.
     unused: Option<PathState>,
@@ -128,20 +126,15 @@ pub(super) fn run_until_stalled<T: Send + 'static>(
 
 /// Inspects all directories of a node in parallel. Fails if one is inside a drive of MinIO.
 pub(super) fn inspect_dirs(
-    sets: &[SetLayout<Endpoint>],
+    endpoints: &[Endpoint],
     node_id: NodeId,
-    argument_paths: &BTreeSet<PathBuf>,
+    arguments: &Arguments,
 ) -> Result<Vec<DriveDir>, DiscoveryError> {
-    let configured: Vec<(usize, usize, &Endpoint)> = (0..)
-        .zip(sets)
-        .flat_map(|(number, set)| {
-            (0..)
-                .zip(&set.drives)
-                .map(move |(index, endpoint)| (number, index, endpoint))
-        })
-        .filter(|(.., endpoint)| endpoint.node == node_id)
+    let configured: Vec<(u16, &Endpoint)> = (0..)
+        .zip(endpoints)
+        .filter(|(_, endpoint)| endpoint.node == node_id)
         .collect();
-    let inspect_job = |(.., endpoint): &(usize, usize, &Endpoint)| {
+    let inspect_job = |(_, endpoint): &(u16, &Endpoint)| {
         let path = endpoint.path.clone();
         move || {
             if let Err(found) = check_outside_minio(&path) {
@@ -160,30 +153,26 @@ pub(super) fn inspect_dirs(
         configured.iter().map(inspect_job).collect(),
         INSPECT_TIMEOUT,
     );
-    let dir =
-        |((set, index, endpoint), inspected): ((usize, usize, &Endpoint), Option<Result<_, _>>)| {
-            let timed_out = (PathState::Unreadable(Errno::TIMEDOUT), None, None, false);
-            let ((found, unused, fs_problem, has_mount_marker), error) = match inspected.transpose()
-            {
-                Ok(state) => (state.unwrap_or(timed_out), None),
-                Err(error) => (timed_out, Some(error)),
-            };
-            let mut dir = DriveDir {
-                is_argument: argument_paths.contains(&endpoint.path),
-                path: endpoint.path.clone(),
-                pool: sets.get(set).map_or(0, |set| set.id.0),
-                set,
-                index,
-                found,
-                unused,
-                partly_formatted: false,
-                fs_problem,
-                has_mount_marker,
-                rejection: None,
-            };
-            error.map_or(Ok(()), |error| dir.refuse(error))?;
-            Ok(dir)
+    let dir = |((number, endpoint), inspected): ((u16, &Endpoint), Option<Result<_, _>>)| {
+        let timed_out = (PathState::Unreadable(Errno::TIMEDOUT), None, None, false);
+        let ((found, unused, fs_problem, has_mount_marker), error) = match inspected.transpose() {
+            Ok(state) => (state.unwrap_or(timed_out), None),
+            Err(error) => (timed_out, Some(error)),
         };
+        let mut dir = DriveDir {
+            is_argument: arguments.local_paths().any(|path| *path == endpoint.path),
+            path: endpoint.path.clone(),
+            number,
+            found,
+            unused,
+            partly_formatted: false,
+            fs_problem,
+            has_mount_marker,
+            rejection: None,
+        };
+        error.map_or(Ok(()), |error| dir.refuse(error))?;
+        Ok(dir)
+    };
     configured.into_iter().zip(inspected).map(dir).collect()
 }
 
@@ -217,19 +206,17 @@ pub(super) fn check_not_too_new(
     }
 }
 
-/// Treats a pool as blank if its formatting was interrupted: some directories are blank and no
+/// Treats all drives as blank if their formatting was interrupted: some directories are blank and no
 /// drive was ever opened.
 pub(super) fn reset_interrupted_formats(dirs: &mut [DriveDir]) {
-    for pool in dirs.chunk_by_mut(|one, other| one.pool == other.pool) {
-        let holds_nothing = |dir: &DriveDir| is_blank(dir) || dir.unused.is_some();
-        if !(pool.iter().any(is_blank) && pool.iter().all(holds_nothing)) {
-            continue;
-        }
-        for dir in pool {
-            if let Some(empty) = dir.unused.take() {
-                dir.found = empty;
-                dir.partly_formatted = true;
-            }
+    let holds_nothing = |dir: &DriveDir| is_blank(dir) || dir.unused.is_some();
+    if !(dirs.iter().any(is_blank) && dirs.iter().all(holds_nothing)) {
+        return;
+    }
+    for dir in dirs {
+        if let Some(empty) = dir.unused.take() {
+            dir.found = empty;
+            dir.partly_formatted = true;
         }
     }
 }
@@ -256,7 +243,7 @@ pub(super) fn check_file_systems(
     Ok(())
 }
 
-pub(super) fn drive_format(found: &PathState) -> Option<&DriveFormat> {
+pub(crate) fn drive_format(found: &PathState) -> Option<&DriveFormat> {
     match found {
         PathState::Formatted(drive) | PathState::ReadOnly(drive) => Some(drive),
         _ => None,
@@ -349,32 +336,6 @@ pub(super) fn check_unambiguous(dirs: &[DriveDir]) -> Result<(), DiscoveryError>
     }
 }
 
-/// Rejects a change of the erasure set size: different quorums could miss acknowledged writes.
-pub(super) fn check_set_sizes(
-    dirs: &[DriveDir],
-    deployment: DeploymentId,
-    sets: &[SetLayout<Endpoint>],
-) -> Result<(), DiscoveryError> {
-    for dir in dirs {
-        let drive =
-            drive_format(&dir.found).filter(|format| format.identity.deployment == deployment);
-        let Some(drive) = drive else { continue };
-        let set_id = (drive.identity.pool, drive.identity.set);
-        let own = sets.iter().find(|set| set.id == set_id);
-        let set = own.or_else(|| sets.get(dir.set));
-        let formatted = drive.geometry.drives();
-        let configured = set.map(|set| set.classes.standard.drives());
-        if let Some(configured) = configured.filter(|configured| *configured != formatted) {
-            return Err(DiscoveryError::SetSize {
-                path: dir.path.clone(),
-                formatted,
-                configured,
-            });
-        }
-    }
-    Ok(())
-}
-
 /// Offline reason for an empty directory that has not been formatted yet.
 pub(crate) const EMPTY_DIR: &str = "the directory is empty";
 /// Offline reason for an empty directory that should be a mount point.
@@ -388,18 +349,17 @@ pub(crate) const MOUNT_MISSING: &str =
 pub(super) fn assign_positions(
     dirs: &mut [DriveDir],
     deployment: DeploymentId,
-    sets: &[SetLayout<Endpoint>],
+    endpoints: &[Endpoint],
     node_id: NodeId,
 ) {
-    let position_of = |drive: &DriveFormat| find_position(sets, &drive.identity);
     let mounts = has_mounts(dirs);
     // Of two copies of a drive, prefer the one at the configured path.
     let mut order: Vec<&mut DriveDir> = dirs.iter_mut().collect();
     let is_in_place = |dir: &DriveDir| {
-        drive_format(&dir.found).and_then(position_of) == Some((dir.set, dir.index))
+        drive_format(&dir.found).map(|drive| drive.identity.number) == Some(dir.number)
     };
     order.sort_by_key(|dir| !is_in_place(dir));
-    let mut taken: BTreeMap<(usize, usize), PathBuf> = BTreeMap::new();
+    let mut taken: BTreeMap<u16, PathBuf> = BTreeMap::new();
     for dir in &mut order {
         let Some(drive) = drive_format(&dir.found) else {
             continue;
@@ -408,24 +368,23 @@ pub(super) fn assign_positions(
             dir.reject("drive belongs to another deployment");
             continue;
         }
-        let Some(pos) = position_of(drive) else {
-            dir.reject("drive belongs to an erasure set that is not configured");
+        let number = drive.identity.number;
+        let Some(&Endpoint { node, .. }) = endpoints.get(usize::from(number)) else {
+            dir.reject("drive is not in this node's registry");
             continue;
         };
-        let configured = sets.get(pos.0).and_then(|set| set.drives.get(pos.1));
-        let node = configured.map_or(node_id, |endpoint| endpoint.node);
-        if let Some(other) = taken.get(&pos) {
+        if let Some(other) = taken.get(&number) {
             dir.reject(occupied_reason(other));
         } else if node == NO_NODE {
             dir.reject(REMOVED_REASON);
         } else if node != node_id {
             dir.reject(format!("drive belongs to node {node}"));
         } else {
-            taken.insert(pos, dir.path.clone());
+            taken.insert(number, dir.path.clone());
         }
     }
     for dir in order {
-        match (&dir.found, taken.get(&(dir.set, dir.index))) {
+        match (&dir.found, taken.get(&dir.number)) {
             (PathState::Formatted(_) | PathState::ReadOnly(_), _) => {}
             (PathState::Empty { .. }, Some(other)) => dir.reject(occupied_reason(other)),
             (PathState::Empty { mounted: false }, _) if mounts => dir.reject(MOUNT_MISSING),
@@ -443,38 +402,27 @@ fn occupied_reason(other: &Path) -> String {
     format!("{} already occupies this drive position", other.display())
 }
 
-/// Checks that every set of `pools` has enough usable drives for reads. For single nodes only.
-///
-/// Only the complete sets of a new pool are known to be rows.
+/// Returns whether the directory holds a drive that has not been rejected.
+pub(super) fn is_usable(dir: &DriveDir) -> bool {
+    dir.rejection.is_none() && drive_format(&dir.found).is_some()
+}
+
+/// Checks that a single node has enough usable drives to read at least one row.
 pub(super) fn check_read_quorum(
     dirs: &[DriveDir],
-    sets: &[SetLayout<Endpoint>],
-    pools: &BTreeSet<u16>,
+    geometry: Geometry,
 ) -> Result<(), DiscoveryError> {
-    let sets = sets.iter().enumerate();
-    for (number, set) in sets.filter(|(_, set)| pools.contains(&set.id.0)) {
-        let geometry = set.classes.standard;
-        let needed = drives_to_read(geometry);
-        let usable = |dir: &&DriveDir| {
-            let drive = drive_format(&dir.found).filter(|_| dir.rejection.is_none());
-            drive.is_some_and(|drive| (drive.identity.pool, drive.identity.set) == set.id)
-        };
-        let count = dirs.iter().filter(usable).count();
-        if count < needed && set.drives.len() == geometry.drives() {
-            let members = || dirs.iter().filter(|dir| dir.set == number);
-            return Err(DiscoveryError::TooFewDrives {
-                pool: set.id.0,
-                set: set.id.1,
-                usable: count,
-                drives: members().count(),
-                needed,
-                reason: members()
-                    .find(|dir| !usable(dir))
-                    .map_or_else(String::new, DriveDir::describe_problem),
-            });
-        }
+    let needed = drives_to_read(geometry);
+    let usable = dirs.iter().filter(|dir| is_usable(dir)).count();
+    match dirs.iter().find(|dir| !is_usable(dir)) {
+        Some(first) if usable < needed => Err(DiscoveryError::TooFewDrives {
+            usable,
+            drives: dirs.len(),
+            needed,
+            reason: first.describe_problem(),
+        }),
+        _ => Ok(()),
     }
-    Ok(())
 }
 
 /// Checks that a cluster node has at least one usable drive. It cannot check quorums by itself.
@@ -502,9 +450,7 @@ mod tests {
         let error = TooNew::check(FormatLevel(2), FormatLevel(1)).unwrap_err();
         let dirs = [1u8, 2, 2, 3].map(|byte| DriveDir {
             path: byte.to_string().into(),
-            pool: 0,
-            set: 0,
-            index: 0,
+            number: 0,
             found: PathState::TooNew(error, id(byte)),
             unused: None,
             partly_formatted: false,

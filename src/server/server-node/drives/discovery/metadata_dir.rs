@@ -1,9 +1,8 @@
 //! Checks the metadata directory before any drive is opened, and removes the subdirectories of
 //! replaced drives (decision 0098).
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::io;
-use std::iter::repeat;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,15 +11,15 @@ use cluster_state::{ClusterState, State};
 use drive::{DriveFormat, MetadataDir, MetadataState, inspect_metadata};
 use futures_util::future::BoxFuture;
 use layout::Layout;
-use server_config::Endpoint;
+use placement::ConfiguredParity;
 use server_host::fs_check::unsupported_fs;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use types::{DriveId, Geometry, NodeId};
 
+use crate::cluster::registry::NO_NODE;
 use crate::drives::discovery::{
-    DiscoveryError, DriveDiscovery, DrivePosition, INSPECT_TIMEOUT, SetLayout, Topology,
-    run_parallel,
+    DiscoveryError, DriveDiscovery, INSPECT_TIMEOUT, Topology, run_parallel,
 };
 use crate::drives::rows::{drives_to_read, worst_case_intact};
 use crate::drives::state_init::is_quorum_member;
@@ -92,52 +91,51 @@ fn inspect_contents(
 /// A row that has, or may have, too few intact drives to rebuild the others.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) struct SourceShortage {
-    pub(crate) pool: u16,
     pub(crate) intact: usize,
     pub(crate) needed: usize,
 }
 
-/// Returns the first pool in which a row depends on a `lost` drive and cannot be read from the
-/// `intact` ones. In a pool without a layout, any drives are assumed to form a row.
-fn find_shortage<S>(
-    sets: &[SetLayout<S>],
-    layouts: &BTreeMap<u16, Layout>,
-    lost: &BTreeSet<DrivePosition>,
-    intact: &BTreeSet<DrivePosition>,
+impl SourceShortage {
+    fn of_row(geometry: Geometry, intact: usize) -> Option<Self> {
+        let needed = drives_to_read(geometry);
+        (intact < needed).then_some(Self { intact, needed })
+    }
+}
+
+/// Returns a row, of either width, that depends on a `lost` drive and cannot be read from the
+/// `intact` ones.
+fn find_shortage(
+    layout: &Layout,
+    parity: ConfiguredParity,
+    lost: &BTreeSet<u16>,
+    intact: &BTreeSet<u16>,
 ) -> Option<SourceShortage> {
     let intact = intact - lost;
-    sets.chunk_by(|a, b| a.id.0 == b.id.0).find_map(|sets| {
-        let (pool, geometry) = sets.first().map(|set| (set.id.0, set.classes.standard))?;
-        let lost = || lost.iter().filter(|drive| drive.pool == pool);
-        lost().next()?;
-        let is_intact = |(set, index)| intact.contains(&DrivePosition { pool, set, index });
-        let intact = if let Some(layout) = layouts.get(&pool) {
-            let lost = || lost().map(|drive| layout.number_of(drive.set, drive.index));
-            let rows = layout
-                .rows
-                .iter()
-                .filter(|row| lost().any(|drive| row.depends_on(drive)));
-            rows.map(|row| {
-                row.voters(|drive| is_intact(layout.address_of(drive)))
-                    .len()
-            })
-            .min()?
-        } else {
-            let drives = sets
-                .iter()
-                .flat_map(|set| repeat(set.id.1).zip(0..).take(set.drives.len()));
-            worst_case_intact(geometry, drives.filter(|drive| !is_intact(*drive)).count())
-        };
-        let needed = drives_to_read(geometry);
-        (intact < needed).then_some(SourceShortage {
-            pool,
-            intact,
-            needed,
-        })
+    let previous = layout.previous_layout();
+    [layout].into_iter().chain(&previous).find_map(|layout| {
+        let rows = layout
+            .rows
+            .iter()
+            .filter(|row| lost.iter().any(|drive| row.depends_on(*drive)));
+        let fewest = rows
+            .map(|row| row.voters(|drive| intact.contains(&drive)).len())
+            .min()?;
+        SourceShortage::of_row(layout.classes(parity).standard, fewest)
     })
 }
 
-/// Returns whether a pool with drives on `nodes` has the hardware to be read without `node`. This
+/// Like [`find_shortage`], but assumes that any of the `drives` may form a row.
+fn find_possible_shortage(
+    geometry: Geometry,
+    drives: impl Iterator<Item = u16>,
+    lost: &BTreeSet<u16>,
+    intact: &BTreeSet<u16>,
+) -> Option<SourceShortage> {
+    let missing = drives.filter(|drive| lost.contains(drive) || !intact.contains(drive));
+    SourceShortage::of_row(geometry, worst_case_intact(geometry, missing.count()))
+}
+
+/// Returns whether a layout with drives on `nodes` has the hardware to be read without `node`. This
 /// decides only whether it is worth waiting for [`find_shortage`].
 fn may_be_readable_without(
     geometry: Geometry,
@@ -163,11 +161,7 @@ impl DriveDiscovery {
             }
             return Ok(());
         };
-        let is_standalone = |set: &SetLayout<Endpoint>| {
-            set.classes.standard.drives() == 1
-                && set.drives.iter().any(|drive| drive.node == self.node_id)
-        };
-        if self.sets.iter().any(is_standalone) {
+        if self.registry.code.width == 1 {
             return Err(unusable(
                 path,
                 "an erasure set of one drive cannot use --metadata-dir; start without it",
@@ -198,18 +192,18 @@ impl DriveDiscovery {
             );
             return Err(unusable(path, problem));
         }
-        let mut first_sets = self.sets.iter().filter(|set| set.id.1 == 0);
-        dir.may_rebuild = self.has_peers
-            && first_sets.all(|first| {
-                let sets = self.sets.iter().filter(|set| set.id.0 == first.id.0);
-                let nodes = sets.flat_map(|set| &set.drives).map(|drive| drive.node);
-                may_be_readable_without(first.classes.standard, nodes, self.node_id)
-            });
+        let nodes = self
+            .endpoints
+            .iter()
+            .map(|drive| drive.node)
+            .filter(|node| *node != NO_NODE);
+        dir.may_rebuild =
+            self.has_peers && may_be_readable_without(self.geometry(), nodes, self.node_id);
         contents.check(path, dir.may_rebuild)?;
         let with_state = |states: &[MetadataState]| {
             let drives = self.deployment_drives().into_iter().zip(&contents.drives);
             let matching = drives.filter(|(_, (_, state))| states.contains(state));
-            BTreeSet::from_iter(matching.map(|((_, drive), _)| (&drive.identity).into()))
+            BTreeSet::from_iter(matching.map(|((_, drive), _)| drive.identity.number))
         };
         let lost = with_state(&[MetadataState::Lost]);
         self.intact_metadata = with_state(&[MetadataState::Present, MetadataState::OnDrive]);
@@ -227,15 +221,24 @@ impl DriveDiscovery {
         !self.lost_metadata.is_empty()
     }
 
-    /// Returns a pool whose lost indexes cannot be rebuilt from this node's other drives and the
-    /// `remote` ones. `layouts` must be current.
+    /// Returns a row whose lost indexes cannot be rebuilt from this node's other drives and the
+    /// `remote` ones. `layout` must be current.
     pub(crate) fn find_source_shortage(
         &self,
-        remote: &BTreeSet<DrivePosition>,
-        layouts: &BTreeMap<u16, Layout>,
+        remote: &BTreeSet<u16>,
+        layout: Option<&Layout>,
     ) -> Option<SourceShortage> {
         let intact = &self.intact_metadata | remote;
-        find_shortage(&self.sets, layouts, &self.lost_metadata, &intact)
+        let drives = self
+            .registry
+            .groups
+            .iter()
+            .flat_map(|group| &group.drives)
+            .copied();
+        match layout {
+            Some(layout) => find_shortage(layout, self.parity, &self.lost_metadata, &intact),
+            None => find_possible_shortage(self.geometry(), drives, &self.lost_metadata, &intact),
+        }
     }
 }
 
@@ -297,33 +300,22 @@ fn is_unassigned(state: &State, drive: DriveId) -> bool {
 mod tests {
     use drive::MetadataState::{Lost, OnDrive, Present, Unavailable};
 
-    use placement::StorageClasses;
-
     use super::*;
 
     #[test]
     fn lost_index_is_discarded_only_if_its_rows_can_be_read_without_it() {
-        let set = |set| SetLayout {
-            id: (0, set),
-            pattern: String::new(),
-            classes: StorageClasses::new(8, "EC:2".parse().ok(), None).unwrap(),
-            drives: vec![(); 8],
-        };
-        let sets = [set(0), set(1)];
-        let drives = |set, indexes: std::ops::Range<u8>| {
-            let position = |index| DrivePosition {
-                pool: 0,
-                set,
-                index,
-            };
-            indexes.map(position).collect::<BTreeSet<_>>()
+        let drives = |row: u16, positions: std::ops::Range<u16>| {
+            BTreeSet::from_iter(positions.map(|at| 8 * row + at))
         };
         let lost = drives(1, 0..2);
         let check = |layout: Option<&Layout>, intact| {
-            let layouts = BTreeMap::from_iter(layout.map(|layout| (0, layout.clone())));
-            find_shortage(&sets, &layouts, &lost, &intact).map(|found| found.intact)
+            let found = match layout {
+                Some(layout) => find_shortage(layout, <_>::default(), &lost, &intact),
+                None => find_possible_shortage(Geometry::new(6, 2).unwrap(), 0..16, &lost, &intact),
+            };
+            found.map(|found| found.intact)
         };
-        let mut layout = Layout::new(8, 0..16);
+        let mut layout = Layout::new(8, 2, 0..16);
         let shortage = |intact| check(Some(&layout), intact);
         assert_eq!(shortage(drives(1, 2..8)), None);
         assert_eq!(shortage(drives(1, 3..8)), Some(5));
@@ -335,7 +327,7 @@ mod tests {
         assert_eq!(
             shortage(drives(0, 0..8)),
             Some(0),
-            "other sets do not count"
+            "other rows do not count"
         );
 
         let from = |first| &drives(0, first..8) | &drives(1, 2..8);
@@ -343,12 +335,16 @@ mod tests {
         assert_eq!(check(None, from(1)), Some(5), "the rows are unknown");
         assert_eq!(check(Some(&layout), from(1)), None);
         layout.rows[1].drives[7] = 0;
-        assert_eq!(check(Some(&layout), from(1)), Some(5), "a row spans sets");
+        assert_eq!(
+            check(Some(&layout), from(1)),
+            Some(5),
+            "a position has moved"
+        );
         assert_eq!(check(Some(&layout), from(0)), None);
         let arrival = layout::Arrival {
             since: 1,
             phase: layout::ArrivalPhase::Rebuilding,
-            sources: BTreeMap::new(),
+            sources: [].into(),
         };
         layout.rows[1].arrivals.insert(7, arrival);
         assert_eq!(check(Some(&layout), from(0)), Some(5), "it is rebuilding");

@@ -31,16 +31,17 @@ pub fn reopen_rolled_back(topology: &Topology) {
             ..topology.options.clone()
         };
         match open_drive(handle.path(), &identity, &options) {
-            Ok(drive) => handle.attach(drive),
+            Ok(drive) => handle.attach(drive.into()),
             Err(error) => handle.mark_offline(&error),
         }
     }
 }
 
-/// Returns the log position of each local drive.
+/// Returns the log position of each drive by its number, which a removal does not change.
 pub fn log_positions(topology: &Topology) -> Vec<u64> {
     topology
-        .local_handles()
+        .all_handles()
+        .iter()
         .map(|handle| handle.log_positions().0)
         .collect()
 }
@@ -54,7 +55,7 @@ pub(crate) fn demote_rolled_back<'a>(
     before: &'a [u64],
 ) -> BoxFuture<'a, ()> {
     Box::pin(async move {
-        for (handle, before) in topology.local_handles().zip(before) {
+        for (handle, before) in topology.all_handles().iter().zip(before) {
             let expected = position_seen_by_peers(topology, &handle.identity());
             let drive = handle
                 .local()
@@ -91,13 +92,11 @@ pub(crate) fn accept_stale_drive(drive: &LocalDrive) -> BoxFuture<'_, Result<(),
     })
 }
 
-/// Returns the highest log position that the other drives of the pool recorded for a drive.
+/// Returns the highest log position that the other drives recorded for a drive.
 fn position_seen_by_peers(topology: &Topology, identity: &Identity) -> u64 {
-    let number = topology.number_of(identity);
-    let peers = topology
-        .pool_drives(identity.pool)
-        .filter(|(peer, _)| *peer != number);
-    let known = peers.flat_map(|(_, peer)| peer.log_positions().1);
+    let number = identity.number;
+    let peers = topology.handles().filter(|peer| peer.number() != number);
+    let known = peers.flat_map(|peer| peer.log_positions().1);
     let known = known.filter(|(drive, _)| *drive == number);
     known.map(|(_, position)| position).max().unwrap_or(0)
 }

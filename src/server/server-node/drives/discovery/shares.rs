@@ -2,12 +2,11 @@
 //!
 //! A share file is `share ‖ … ‖ checksum (32)`. It holds several shares during redistribution.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
-use cluster_state::{ClusterState, Share, State};
+use cluster_state::Share;
 use drive::{BootstrapFile, Drive, DriveFormat};
 use futures_util::future::BoxFuture;
 use tokio::task::spawn_blocking;
@@ -57,30 +56,20 @@ fn threshold(drives: usize) -> u8 {
 }
 
 /// Returns the local drives that should hold shares.
-///
-/// Pending and decommissioned pools may be left out at the next start, so they are used only if
-/// there are no others.
-pub(super) fn share_holders(topology: &Topology, state: &State) -> Vec<Arc<DriveHandle>> {
-    let known: BTreeSet<u16> = state.assignments.keys().map(|(pool, ..)| *pool).collect();
-    let is_used = |pool| known.contains(&pool) && !state.pools.is_decommissioned(pool);
-    let local = topology
+pub(super) fn share_holders(topology: &Topology) -> Vec<Arc<DriveHandle>> {
+    topology
         .local_handles()
         .filter(|handle| handle.stores_state())
-        .cloned();
-    let (used, others): (Vec<_>, _) = local.partition(|handle| is_used(handle.identity().pool));
-    if used.is_empty() { others } else { used }
+        .cloned()
+        .collect()
 }
 
 /// Redistributes the shares to match the current drives. Returns whether that succeeded.
-pub(crate) fn update_shares<'a>(
-    topology: &'a Arc<Topology>,
-    cluster_state: &'a ClusterState,
-) -> BoxFuture<'a, bool> {
+pub(crate) fn update_shares(topology: &Arc<Topology>) -> BoxFuture<'_, bool> {
     Box::pin(async move {
-        let state = cluster_state.view();
         let topology = Arc::clone(topology);
         // A panic leaves the existing shares in place.
-        spawn_blocking(move || topology.redistribute_shares(&state))
+        spawn_blocking(move || topology.redistribute_shares())
             .await
             .unwrap_or(false)
     })
@@ -88,36 +77,23 @@ pub(crate) fn update_shares<'a>(
 
 impl Topology {
     /// Returns the share file for a new local drive, if the secret is stored in shares.
-    pub(crate) fn initial_share_file(&self, set: usize, index: usize) -> Option<Vec<u8>> {
-        let handle = self.handle(set, index)?;
-        let share = self.share_for(
-            handle,
-            &self
-                .local_handles()
-                .filter(|handle| handle.stores_state())
-                .cloned()
-                .collect::<Vec<_>>(),
-        )?;
+    pub(crate) fn initial_share_file(&self, number: u16) -> Option<Vec<u8>> {
+        let share = self.share_for(self.drive(number)?, &share_holders(self))?;
         matches!(self.secret_location, SecretLocation::Shares)
             .then(|| encode_file(self.deployment, &[share]))
     }
 
     fn share_for(&self, handle: &Arc<DriveHandle>, holders: &[Arc<DriveHandle>]) -> Option<Share> {
-        // Each pool yields the secret by itself, so that any other pool may be lost.
-        let pool = handle.identity().pool;
-        let pool_holders = || {
-            holders
-                .iter()
-                .filter(|holder| holder.identity().pool == pool)
-        };
-        let index = pool_holders().position(|holder| Arc::ptr_eq(holder, handle))?;
-        Some(self.secret.share(index, threshold(pool_holders().count())))
+        let index = holders
+            .iter()
+            .position(|holder| Arc::ptr_eq(holder, handle))?;
+        Some(self.secret.share(index, threshold(holders.len())))
     }
 
     /// Calls [`Self::distribute_shares`] for the current holders.
-    pub(super) fn redistribute_shares(&self, state: &State) -> bool {
+    pub(super) fn redistribute_shares(&self) -> bool {
         let _exclusive = self.share_lock.lock();
-        self.distribute_shares(&share_holders(self, state))
+        self.distribute_shares(&share_holders(self))
     }
 
     /// Writes a share to each of `holders`. Returns whether all writes to open drives succeeded.
@@ -185,16 +161,7 @@ impl Topology {
         if !self.fresh || !matches!(self.secret_location, SecretLocation::Shares) {
             return;
         }
-        let drives_in = |pool| {
-            self.local_handles()
-                .filter(|handle| handle.identity().pool == pool)
-                .count()
-        };
-        let fewest = self
-            .local_handles()
-            .map(|handle| drives_in(handle.identity().pool))
-            .min();
-        let location = match threshold(fewest.unwrap_or(1)) {
+        let location = match threshold(self.local_handles().count()) {
             1 => "in full on each drive".to_owned(),
             needed => format!("in shares on the drives, any {needed} of which reveal it"),
         };

@@ -5,9 +5,10 @@ use std::ffi::OsString;
 use std::fs;
 use std::path::Path;
 
-use server_config::load;
+use server_config::{Config, load};
 
 use super::*;
+use crate::drives::drive_handle::UNKNOWN_DRIVE_ID;
 
 const DEPLOYMENT: DeploymentId = DeploymentId::from_bytes([7; 16]);
 
@@ -21,6 +22,10 @@ fn config(dir: &Path) -> Config {
     let command = ["sarsen", "server"].map(OsString::from);
     let variables = BTreeMap::from([("SARSEN_DEV".to_owned(), "on".to_owned())]);
     load(command.into_iter().chain(urls), &variables).unwrap()
+}
+
+fn discover(config: &Config, node: NodeId) -> Result<DriveDiscovery, DiscoveryError> {
+    ResolvedConfig::load(config, node)?.discover()
 }
 
 fn remote(node: NodeId, identity: Identity) -> Arc<dyn Drive> {
@@ -62,18 +67,14 @@ fn formats_only_local_drives_for_agreed_deployment() {
     assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
     let topology = start(dir.path(), 2, Some(DEPLOYMENT)).unwrap();
     assert!(topology.fresh);
-    let sizes = topology.sets().iter().map(|set| set.drives.len());
-    assert_eq!(sizes.collect::<Vec<_>>(), [12]);
+    assert_eq!(topology.all_handles().len(), 12);
     assert_eq!(
         (topology.drives().len(), topology.open_drives().len()),
         (4, 4)
     );
-    for (index, handle) in (0..).zip(&topology.sets()[0].drives) {
+    for (index, handle) in (0..).zip(topology.all_handles()) {
         let identity = handle.identity();
-        assert_eq!(
-            (identity.deployment, identity.drive_index),
-            (DEPLOYMENT, index)
-        );
+        assert_eq!((identity.deployment, identity.number), (DEPLOYMENT, index));
         assert_eq!(handle.node(), NodeId::new(u64::from(index) % 3 + 1));
         let is_local = handle.node() == NodeId::new(2);
         assert_eq!(identity.drive != UNKNOWN_DRIVE_ID, is_local);
@@ -147,26 +148,7 @@ fn formats_replacements_at_startup_without_intact_majority() {
     assert_eq!(topology.open_drives().len(), 4);
 }
 
-/// Otherwise a partly formatted pool would stay pending forever, as its drives are not rebuilt.
-#[test]
-fn formats_blank_drives_of_pending_pool_at_startup() {
-    let dir = tempfile::tempdir().unwrap();
-    drop(start(dir.path(), 1, Some(DEPLOYMENT)).unwrap());
-    fs::remove_dir_all(dir.path().join("1/1")).unwrap();
-    fs::create_dir(dir.path().join("1/1")).unwrap();
-    let mut discovery = discover(&config(dir.path()), NodeId::new(1)).unwrap();
-    discovery.pending_pools.insert(0);
-    assert_eq!(
-        discovery
-            .format_and_open(None, remote)
-            .unwrap()
-            .open_drives()
-            .len(),
-        4
-    );
-}
-
-/// Simulates the change of threshold when a pool is added or removed.
+/// Simulates the change of threshold when drives are added or removed.
 #[test]
 fn secret_survives_any_drive_failure_during_redistribution() {
     for (failing, step) in (1..=4).flat_map(|drive| [(drive, 0), (drive, 1)]) {

@@ -10,7 +10,7 @@ use maintenance::StoreSync;
 use server_config::Endpoint;
 use server_host::fs_check::FsPolicy;
 use store::Versioning;
-use types::{DeploymentId, Epoch, Geometry, NodeId, SequenceNumber, Slot, StartId};
+use types::{DeploymentId, Epoch, NodeId, SequenceNumber, Slot, StartId};
 
 use super::*;
 use crate::drives::activation::{readmit, rebuild_target};
@@ -85,7 +85,7 @@ impl Fixture {
     }
 
     fn handle(&self, index: usize) -> &Arc<DriveHandle> {
-        &self.node.topology.sets()[0].drives[index]
+        &self.node.topology.all_handles()[index]
     }
 
     fn status(&self, index: usize) -> Status {
@@ -94,7 +94,7 @@ impl Fixture {
 
     async fn probe(&mut self, index: usize) -> Status {
         let probe = &mut self.probes[index];
-        self.monitor.probe(0, index, probe).await;
+        self.monitor.probe(index.try_into().unwrap(), probe).await;
         self.status(index)
     }
 
@@ -136,7 +136,7 @@ impl Fixture {
     }
 
     fn assignment(&self, index: u8) -> cluster_state::DriveAssignment {
-        self.node.cluster_state.view().assignments[&(0, 0, index)].clone()
+        self.node.cluster_state.view().assignments[&index.into()].clone()
     }
 }
 
@@ -151,12 +151,9 @@ fn demoted_drive_cannot_be_activated_before_admission() {
             .set_rebuild_state(RebuildState::Rebuilding)
             .await
             .unwrap();
-        assert_eq!(
-            rebuild_target(&node.topology, &drive, &node.cluster_state),
-            None
-        );
+        assert_eq!(rebuild_target(&drive, &node.cluster_state), None);
         readmit(&node.topology, &node.cluster_state, &node.store).await;
-        assert!(rebuild_target(&node.topology, &drive, &node.cluster_state).is_some());
+        assert!(rebuild_target(&drive, &node.cluster_state).is_some());
     });
 }
 
@@ -253,12 +250,12 @@ fn rebuilds_drive_restored_from_old_copy() {
         copy_tree(&dir.path().join("1"), &dir.path().join("copy"));
         let mut fixture = Fixture::start_in(dir).await;
         fixture.put("later", 1).await;
-        let membership = fixture.node.cluster_state.view().membership_epoch(0);
+        let membership = fixture.node.cluster_state.view().membership_epoch();
         fixture.unmount(1).await;
         fs::rename(fixture.dir.path().join("copy"), fixture.path(1)).unwrap();
         assert_eq!(fixture.probe(1).await, Status::Rebuilding);
         assert!(!fixture.assignment(1).in_quorum);
-        assert!(fixture.node.cluster_state.view().membership_epoch(0) > membership);
+        assert!(fixture.node.cluster_state.view().membership_epoch() > membership);
         fixture.assert_readable("during rebuild", "later", 1).await;
         fixture.node.heal_fully("put back from a copy").await;
         assert_eq!(fixture.status(1), Status::Online);
@@ -269,13 +266,13 @@ fn rebuilds_drive_restored_from_old_copy() {
 /// position.
 async fn report_higher_position(fixture: &mut Fixture, index: u8) -> u64 {
     let topology = &fixture.node.topology;
-    let mut sets = topology.sets().to_vec();
+    let mut drives = topology.all_handles().to_vec();
     let endpoint = Endpoint {
         node: NodeId::new(2),
         path: fixture.path(3),
     };
-    let remote = Arc::clone(&sets[0].drives[3]) as Arc<dyn Drive>;
-    sets[0].drives[3] = Arc::new(DriveHandle::new_remote(endpoint, remote));
+    let remote = Arc::clone(&drives[3]) as Arc<dyn Drive>;
+    drives[3] = Arc::new(DriveHandle::new_remote(endpoint, remote));
     fixture.monitor.topology = Arc::new(Topology {
         deployment: topology.deployment,
         secret: topology.secret.clone(),
@@ -286,13 +283,14 @@ async fn report_higher_position(fixture: &mut Fixture, index: u8) -> u64 {
         required_keys: <_>::default(),
         node_id: topology.node_id,
         hardware: crate::drives::discovery::Hardware {
-            sets,
+            drives,
             ..<_>::default()
         },
         released_drives: <_>::default(),
         share_lock: <_>::default(),
         fresh: topology.fresh,
-        added: topology.added.clone(),
+        arguments: topology.arguments.clone(),
+        parity: topology.parity,
         dir_policy: topology.dir_policy,
         options: topology.options.clone(),
         traces: Arc::clone(&topology.traces),
@@ -420,11 +418,10 @@ fn unexpected_drive_is_neither_attached_nor_modified() {
             deployment: DeploymentId::from_bytes([1; 16]),
             ..first.clone()
         };
-        let geometry = Geometry::new(2, 2).unwrap();
         let formatted = drive::format(
             &fixture.path(1),
             &other,
-            geometry,
+            false,
             &fixture.node.topology.options.secret,
             None,
         )
@@ -481,13 +478,11 @@ fn classifies_directory_contents() {
     let identity = |drive: u8| Identity {
         deployment: DeploymentId::from_bytes([7; 16]),
         drive: DriveId::from_bytes([drive; 16]),
-        pool: 0,
-        set: 0,
-        drive_index: 1,
+        number: 1,
     };
     let formatted = |drive: u8| DriveFormat {
         identity: identity(drive),
-        geometry: Geometry::new(2, 2).unwrap(),
+        standalone: false,
         mounted: true,
         key_check: [0; 16],
         level: drive::FormatLevel::BASELINE,

@@ -1,14 +1,14 @@
-use layout::{Arrival, ArrivalPhase, DriveRole};
+use layout::{Arrival, ArrivalPhase, DriveRole, Previous};
 
 use super::*;
 
-fn geometry() -> Geometry {
-    Geometry::new(2, 2).unwrap()
+fn rows_of(layout: &Layout) -> LayoutRows {
+    LayoutRows::new(layout, ConfiguredParity::default())
 }
 
 /// Returns two sets of four nodes with one drive each, and a spare drive. Slot 0 is on `first_row`.
 fn layout_with(first_row: [u16; 4]) -> Layout {
-    let mut layout = Layout::new(4, 0..8);
+    let mut layout = Layout::new(4, 2, 0..8);
     layout.drives.push(layout.drives[7].clone());
     layout.rows[0].drives = first_row.into();
     layout
@@ -24,8 +24,8 @@ fn statuses(offline: &[u16]) -> Vec<Status> {
 
 /// Returns the set number, online drives and rebuilding drives of each entry.
 fn counts(layout: &Layout, offline: &[u16]) -> Vec<(u16, usize, usize)> {
-    let health = PoolRows::new(layout).health(0, geometry(), &statuses(offline), None);
-    let mut counts = Vec::from_iter(health.iter().map(|set| (set.id.1, set.online, set.healing)));
+    let health = rows_of(layout).health(&statuses(offline), None);
+    let mut counts = Vec::from_iter(health.iter().map(|set| (set.id, set.online, set.healing)));
     counts.sort_unstable();
     counts
 }
@@ -64,10 +64,7 @@ fn arriving_position_counts_by_its_phase() {
             },
         );
         assert_eq!(counts(&layout, &[]).last(), Some(&(2, online, healing)));
-        assert_eq!(
-            PoolRows::new(&layout).count_healing(&statuses(&[])),
-            healing
-        );
+        assert_eq!(rows_of(&layout).count_healing(&statuses(&[])), healing);
     }
 }
 
@@ -76,19 +73,54 @@ fn drive_is_drained_only_without_positions() {
     let mut layout = layout_with([0, 1, 2, 3]);
     layout.drives[0].role = DriveRole::Draining;
     layout.drives[8].role = DriveRole::Draining;
-    let rows = PoolRows::new(&layout);
+    let rows = rows_of(&layout);
     assert!(rows.holds_data(0) && !rows.is_drained(0));
     assert!(!rows.holds_data(8) && rows.is_drained(8));
 }
 
 #[test]
+fn change_of_width_counts_the_rows_that_may_have_keys() {
+    // From mirrors on drives 4 to 7, to one row on drives 0 to 3.
+    let mut layout = Layout {
+        namespace: 1,
+        rows: Layout::new(4, 2, 0..4).rows,
+        ..Layout::new(4, 2, 0..8)
+    };
+    let mut old = Layout::new(2, 1, 0..4).rows;
+    old.iter_mut()
+        .flat_map(|row| &mut row.drives)
+        .for_each(|drive| *drive += 4);
+    let mut is_readable = |is_started, remaining: &[u16], offline: &[u16]| {
+        layout.previous = Some(Previous {
+            width: 2,
+            parity: 1,
+            rows: old.clone(),
+            is_started,
+            remaining: remaining.iter().copied().collect(),
+            ..Previous::default()
+        });
+        let rows = rows_of(&layout);
+        assert!(rows.holds_data(0) && rows.holds_data(4));
+        assert_eq!(Vec::from_iter(rows.space_by_row(|_| Some(100))), [(100, 4)]);
+        rows.health(&statuses(offline), None)
+            .iter()
+            .all(SetHealth::is_readable)
+    };
+    assert!(is_readable(true, &[0, 1], &[0, 1, 4, 6]));
+    assert!(!is_readable(true, &[0, 1], &[4, 5]));
+    assert!(is_readable(true, &[1], &[4, 5]));
+    assert!(!is_readable(true, &[0, 1], &[0, 1, 2]));
+    assert!(is_readable(false, &[0, 1], &[0, 1, 2]));
+}
+
+#[test]
 fn space_follows_the_positions_of_each_drive() {
     let space = |layout: &Layout, sizes: [u64; 3]| -> u64 {
-        let rows = PoolRows::new(layout);
+        let rows = rows_of(layout);
         let space = rows.space_by_row(|drive| Some(sizes[usize::from(drive)]));
         space.map(|(bytes, _)| bytes).sum()
     };
-    let mut layout = Layout::new(2, 0..2);
+    let mut layout = Layout::new(2, 1, 0..2);
     layout.drives.push(layout.drives[1].clone());
     assert_eq!(space(&layout, [200, 100, 100]), 100);
     layout.rows[..512]

@@ -13,7 +13,7 @@ const SNAPSHOTS: cluster_state::SnapshotStats = cluster_state::SnapshotStats {
 
 fn set_health() -> SetHealth {
     SetHealth {
-        id: (1, 0),
+        id: 1,
         geometry: Geometry::new(1, 1).unwrap(),
         online: 1,
         local: 1,
@@ -31,7 +31,7 @@ fn drive(path: &str, online: bool) -> DriveSnapshot {
         path: path.to_owned(),
         geometry: Geometry::new(1, 1).unwrap(),
         online,
-        position: (1, 0, u8::from(online)),
+        position: (1, u8::from(online)),
         holds_data: true,
         healing: false,
         full: false,
@@ -62,7 +62,6 @@ fn test_snapshot() -> MetricsSnapshot {
             sets: vec![set_health()],
             healing_drives: 0,
             raft_margin: RaftMargin::Spare,
-            may_be_partitioned: false,
             blocker: None,
             default_classes: true,
         },
@@ -76,12 +75,10 @@ fn test_snapshot() -> MetricsSnapshot {
         state_usage: crate::metrics::StateUsage::default(),
         usage: None,
         upload_memory: (0, 0),
-        keys_moved: 0,
         lock_denials: 0,
         governance_bypasses: 0,
         guardrails: iam::Guardrails::default(),
         certificate_expiry_s: None,
-        slots_moving: 0,
         layout: crate::metrics::LayoutSnapshot::default(),
         is_leader: true,
         staleness_secs: 7,
@@ -185,7 +182,7 @@ fn set_metrics_report_the_weakest_row() {
         },
     );
     let page = render(Section::Cluster, &Metrics::new(), &snapshot);
-    let set = "{pool=\"1\",set=\"0\",server=\"127.0.0.1:9000\"}";
+    let set = "{pool=\"0\",set=\"1\",server=\"127.0.0.1:9000\"}";
     for (name, expected) in [
         ("status", 0.0),
         ("online_drives", 1.0),
@@ -217,7 +214,7 @@ fn cluster_page_reports_offline_drives() {
     for (name, expected) in table {
         assert_eq!(value(&page, &format!("{name}{server}")), expected, "{name}");
     }
-    let set = "{pool=\"1\",set=\"0\",server=\"127.0.0.1:9000\"}";
+    let set = "{pool=\"0\",set=\"1\",server=\"127.0.0.1:9000\"}";
     let status = format!("minio_cluster_health_erasure_set_status{set}");
     assert_eq!(value(&page, &status), 0.0);
 }

@@ -52,7 +52,7 @@ impl SimulationPlan {
             nodes: NODES,
             sets: 1,
             geometry: Geometry::new(2, 2).unwrap(),
-            pools: false,
+            changes_width: false,
             loses_writes: false,
             page_records: usize::MAX,
             delay_max_ms: 2,
@@ -173,7 +173,7 @@ async fn wait_until_healed(world: &World, keys: usize) -> Result<(), String> {
     for number in 0..keys {
         let newest = world.bays[0].iter().map(|bay| {
             let record = world
-                .records(&bay.drive(), number)?
+                .records(&bay.drive(), 0, number)?
                 .first()?
                 .record
                 .clone()?;

@@ -188,8 +188,9 @@ impl Client {
         );
         tracing::debug!(node = self.process.node, message);
         // Staged files do not move, and without parity their loss ends the lease (decision 0101).
-        let is_expected = self.world.plan.geometry.parity() == 0
-            && error == Some(&Error::Unavailable(Cause::FencedDuringCommit));
+        let is_expected = self.world.plan.geometry.parity() == 0 && error == Some(&Error::Unavailable(Cause::FencedDuringCommit))
+// Nor can they be committed in rows of another width (decision 0106).
+|| self.world.plan.changes_width && error == Some(&Error::Unavailable(Cause::KeyRelocated));
         if self.world.plan.has_hazard(Hazard::None) && !is_expected && !self.world.is_fault_free() {
             self.world
                 .net

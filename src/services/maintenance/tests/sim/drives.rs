@@ -26,7 +26,6 @@ use crate::handles::{Handle, OpenStage};
 use crate::mutants::{self, Mutant};
 use crate::net::{CallError, CallFuture, Net, Process, Traffic};
 use crate::node_loss::WriteEvent;
-use crate::transport::node_id;
 use crate::world::SimulationPlan;
 
 /// The timeout of a remote drive request.
@@ -190,11 +189,6 @@ struct RequestTarget {
 }
 
 impl DriveClient {
-    /// Returns the node that hosts the drive.
-    pub(crate) fn node(&self) -> types::NodeId {
-        types::NodeId::new(node_id(self.bay.node))
-    }
-
     pub(crate) fn new(
         net: &Arc<Net>,
         local: Process,
@@ -283,7 +277,7 @@ impl DriveClient {
     fn commit_unchecked(&self, commit: Commit) -> DriveFuture<CommitAck> {
         let (net, drive, node) = (Arc::clone(&self.net), self.bay.drive(), self.bay.node);
         let header = &commit.record.header;
-        net.observe_commit(drive.identity().pool, &commit.record_key, header);
+        net.observe_commit(&commit.record_key, header);
         let description = format!(
             "{}: {} at {:?}",
             describe_key(&commit.record_key),
@@ -390,7 +384,8 @@ pub(crate) fn describe_key(record_key: &RecordKey) -> String {
     let bytes = record_key.as_bytes();
     let key = String::from_utf8_lossy(record_key.key());
     format!(
-        "{:?} {key} {:x?}",
+        "{}/{:?} {key} {:x?}",
+        record_key.namespace(),
         record_key.space(),
         &bytes[bytes.len() - 3..]
     )
@@ -419,16 +414,11 @@ fn log_result<T: Send + 'static>(
         return response;
     }
     let net = Arc::clone(net);
-    let Identity {
-        pool,
-        set,
-        drive_index,
-        ..
-    } = drive.identity();
+    let drive = drive.identity().number;
     Box::pin(async move {
         let response = response.await;
         let error = response.as_ref().err();
-        tracing::debug!(at = ?net.elapsed(), pool, set, drive_index, ?error, "{description}");
+        tracing::debug!(at = ?net.elapsed(), drive, ?error, "{description}");
         response
     })
 }

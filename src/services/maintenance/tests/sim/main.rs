@@ -31,6 +31,7 @@ mod queue;
 mod rng;
 mod transport;
 mod versions;
+mod width;
 mod world;
 
 use std::ops::Range;
@@ -64,7 +65,7 @@ const FOREIGN_SEEDS: u64 = 12;
 /// The number of simulations with the durable queue in `queue_delivers_every_change`: with the usual
 /// faults, and with node loss.
 const QUEUE_SEEDS: (u64, u64) = (14, 2);
-/// The number of simulations in `positions_move_safely`: one of each shape.
+/// The number of simulations in `positions_move_safely` and `width_changes_safely`: one per shape.
 const MOVE_SEEDS: u64 = 11;
 /// In `random_worlds_hold_invariants`, one in this many seeds runs a simulation with moves.
 const MOVES_ONE_IN: u64 = 9;
@@ -156,6 +157,9 @@ fn replay_seed() {
 
 /// Derives the plan for a seed and applies the overrides from the environment.
 fn plan_from_env(seed: u64, mutant: Option<Mutant>) -> SimulationPlan {
+    if env_u64("SARSEN_SIM_WIDTH").is_some() {
+        return width_plan(seed, mutant);
+    }
     if env_u64("SARSEN_SIM_MOVES").is_some() {
         return moves_plan(seed, mutant);
     }
@@ -203,6 +207,10 @@ fn random_plan(seed: u64) -> SimulationPlan {
 /// Returns the environment variables that make a seed expand to this plan.
 fn mode_variables(plan: &SimulationPlan) -> impl Iterator<Item = &'static str> {
     let modes = [
+        (
+            "SARSEN_SIM_WIDTH",
+            plan.moves.is_some() && plan.changes_width,
+        ),
         ("SARSEN_SIM_MOVES", plan.moves.is_some()),
         ("SARSEN_SIM_LEASE_CHURN", plan.lease_churn),
         ("SARSEN_SIM_LOSS", plan.loss.is_some()),
@@ -222,6 +230,14 @@ fn moves_plan(seed: u64, mutant: Option<Mutant>) -> SimulationPlan {
         seed,
         mutant,
         ..SimulationPlan::with_moves(seed % SCHEDULE_STRIDE)
+    }
+}
+
+fn width_plan(seed: u64, mutant: Option<Mutant>) -> SimulationPlan {
+    SimulationPlan {
+        seed,
+        mutant,
+        ..SimulationPlan::with_width_changes(seed % SCHEDULE_STRIDE)
     }
 }
 
@@ -323,8 +339,6 @@ fn children_cpu_time() -> Duration {
 
 /// Runs `seeds` on all cores until `max_failures` have failed or `cpu_budget` is spent. Returns the
 /// number of runs and the failures.
-///
-/// With `SARSEN_SIM_POOLS=1`, runs only the seeds with pool relocation, about one in six.
 fn search(
     seeds: Range<u64>,
     cpu_budget: Duration,
@@ -335,7 +349,6 @@ fn search(
     let next = AtomicU64::new(seeds.start);
     let completed = AtomicU64::new(0);
     let failures = Mutex::new(Vec::new());
-    let only_pools = env_u64("SARSEN_SIM_POOLS").is_some();
     let worker = || {
         while failures.lock().len() < max_failures {
             let seed = next.fetch_add(1, Ordering::Relaxed);
@@ -346,9 +359,6 @@ fn search(
                 return;
             }
             let plan = make_plan(seed);
-            if only_pools && !plan.pools {
-                continue;
-            }
             if let Err(error) = run_in_subprocess(&plan) {
                 failures.lock().push(Failure { plan, error });
             }
@@ -501,6 +511,19 @@ fn positions_move_safely() {
     let (_, failures) = search(0..MOVE_SEEDS, Duration::MAX, SimulationPlan::with_moves, 1);
     if let Some(Failure { plan, error }) = failures.first() {
         panic!("SARSEN_SIM_MOVES=1 SARSEN_SIM_SEED={}: {error}", plan.seed);
+    }
+}
+
+#[test]
+fn width_changes_safely() {
+    let (_, failures) = search(
+        0..MOVE_SEEDS,
+        Duration::MAX,
+        SimulationPlan::with_width_changes,
+        1,
+    );
+    if let Some(Failure { plan, error }) = failures.first() {
+        panic!("SARSEN_SIM_WIDTH=1 SARSEN_SIM_SEED={}: {error}", plan.seed);
     }
 }
 

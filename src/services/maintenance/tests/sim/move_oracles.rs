@@ -8,6 +8,7 @@ use types::{ObjectKey, SequenceNumber, Slot, VersionId};
 
 use crate::drives::describe_key;
 use crate::oracles::scan_drive;
+use crate::width;
 use crate::world::{World, deployment};
 
 /// Checks the copies that the newest Raft entry reports as complete, and tells each drive which
@@ -17,6 +18,7 @@ pub(crate) fn observe_layout(world: &World, layout: &Layout, index: u64) {
         bay.incoming.lock().clear();
     }
     for slot in world.contended_slots() {
+        let slot = slot.in_namespace(layout.namespace);
         let row = &layout.rows[slot.index()];
         if layout.revision == index {
             tracing::debug!(at = ?world.net.elapsed(), index, "{slot:?}: {row:?}");
@@ -53,7 +55,7 @@ fn newest_records(
     drive: &MemoryDrive,
     slot: Slot,
 ) -> Option<BTreeMap<(RecordKey, VersionId), SequenceNumber>> {
-    let mut records = scan_drive(drive, Vec::new())?;
+    let mut records = scan_drive(drive)?;
     records.retain(|(record_key, _)| slot_of(record_key) == slot);
     records.sort_by_key(|(_, header)| header.seq);
     Some(
@@ -74,7 +76,9 @@ fn queue_entries(drive: &MemoryDrive, slot: Slot) -> BTreeSet<QueueEntryId> {
 
 fn slot_of(record_key: &RecordKey) -> Slot {
     let key = ObjectKey::parse(str::from_utf8(record_key.key()).unwrap()).unwrap();
-    placement::locate(deployment(), record_key.bucket(), &key).slot
+    placement::locate(deployment(), record_key.bucket(), &key)
+        .slot
+        .in_namespace(record_key.namespace())
 }
 
 /// Checks that drives have records and queue entries only of their own slots. The files of other
@@ -83,7 +87,7 @@ pub(crate) fn check_released(world: &World) -> Result<(), String> {
     let layout = world.layout();
     for (number, _) in layout.present_drives() {
         let drive = world.bay(number).drive();
-        let records = scan_drive(&drive, Vec::new()).into_iter().flatten();
+        let records = scan_drive(&drive).into_iter().flatten();
         let records =
             records.map(|(record_key, _)| (slot_of(&record_key), describe_key(&record_key)));
         let entries = drive
@@ -108,6 +112,6 @@ pub(crate) fn describe_moves(world: &World) -> String {
     let rows = layout
         .slots()
         .filter(|(_, row)| row.moves.len() + row.arrivals.len() + row.released.len() > 0);
-    rows.map(|(slot, row)| format!("\n    {slot:?}: {row:?}"))
-        .collect()
+    let rows = String::from_iter(rows.map(|(slot, row)| format!("\n    {slot:?}: {row:?}")));
+    format!("\n    {}{rows}", width::describe(&layout))
 }

@@ -7,19 +7,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_state::Command;
-use drive::Fault;
-use layout::{DriveEntry, Layout, LayoutChange, Move, Row, Schedule};
+use drive::{Drive, Fault};
+use layout::{DriveEntry, DriveRole, Layout, LayoutChange, Move, Row, Schedule};
 use store::Versioning;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 use types::Geometry;
 
+use crate::drives::DriveBay;
 use crate::move_oracles::describe_moves;
 use crate::mutants::Mutant;
 use crate::nemesis::{FaultSet, fail_drives, propose};
+use crate::oracles::abort_uploads;
 use crate::partial::{DISTANT, SLOW_SYNCS};
 use crate::rng::Rng;
 use crate::transport::node_id;
+use crate::width;
 use crate::world::{SimulationPlan, World};
 
 /// Nodes, drives per node, racks, and data and parity shards. A seed's remainder selects one.
@@ -52,7 +55,8 @@ pub(crate) enum Hazard {
     Corruption,
     /// One drive is replaced, or loses acknowledged writes.
     DriveLoss,
-    /// The node of a source or target is destroyed during a move.
+    /// The node of a source or target is destroyed during a move, or a node or drive during a change
+    /// of width.
     NodeLoss,
 }
 
@@ -93,7 +97,7 @@ impl SimulationPlan {
             }),
             nodes,
             sets: 1,
-            pools: false,
+            changes_width: false,
             geometry: Geometry::new(data, parity).unwrap(),
             victim: (0, rng.below(usize::from(data + parity))),
             keys: rng.pick(&[3, 5]),
@@ -135,6 +139,9 @@ pub(crate) fn start_nemesis(world: &Arc<World>, nemesis: &mut JoinSet<()>) {
     }
     match hazard {
         Hazard::Outages => drop(nemesis.spawn(inject_outages(Arc::clone(world), rng(73)))),
+        Hazard::NodeLoss if world.plan.changes_width => {
+            drop(nemesis.spawn(width::destroy_hardware(Arc::clone(world), rng(73))))
+        }
         Hazard::NodeLoss => drop(nemesis.spawn(destroy_node(Arc::clone(world), rng(73)))),
         _ => {}
     }
@@ -160,13 +167,8 @@ fn has_stale_losses(world: &World, layout: &Layout) -> bool {
         .any(|(drive, entry)| entry.is_lost != lost.contains(&drive))
 }
 
-async fn change_layout(world: &World, change: LayoutChange, rng: &mut Rng) {
-    propose(
-        world,
-        rng.below(world.plan.nodes),
-        Command::Layout { pool: 0, change },
-    )
-    .await;
+pub(crate) async fn change_layout(world: &World, change: LayoutChange, rng: &mut Rng) {
+    propose(world, rng.below(world.plan.nodes), Command::Layout(change)).await;
 }
 
 /// Proposes to move the positions of lost drives, and up to `others_max` more in each row.
@@ -207,11 +209,8 @@ fn plan_row(
     rng: &mut Rng,
 ) -> Vec<Move> {
     let mut drives = row.drives.clone();
-    let per_node_max = world
-        .plan
-        .geometry
-        .parity()
-        .max(drives.len().div_ceil(world.plan.nodes));
+    let layout = world.layout();
+    let per_node_max = usize::from(layout.parity).max(drives.len().div_ceil(world.plan.nodes));
     let mut positions = Vec::from_iter((0..drives.len()).filter(|at| lost.contains(&drives[*at])));
     positions.extend((0..others).map(|_| rng.below(drives.len())));
     let mut moves = Vec::new();
@@ -221,7 +220,10 @@ fn plan_row(
             let neighbors = drives.iter().filter(|drive| {
                 **drive != source && world.bay(**drive).node == world.bay(*target).node
             });
-            !drives.contains(target) && !lost.contains(target) && neighbors.count() < per_node_max
+            !drives.contains(target)
+                && !lost.contains(target)
+                && layout.drives[usize::from(*target)].role == DriveRole::Active
+                && neighbors.count() < per_node_max
         };
         let all = (0..).take(world.bays.iter().flatten().count());
         let targets = Vec::from_iter(all.filter(is_eligible));
@@ -341,47 +343,72 @@ async fn destroy_node(world: Arc<World>, mut rng: Rng) {
         }
         sleep(Duration::from_millis(5)).await;
     };
-    tracing::debug!(at = ?world.net.elapsed(), node, stage, "destroying node");
-    world.kill(node);
-    *world.destroyed_node.lock() = Some(node);
-    *world.lost_drives.lock() = drives_of(&world, node);
-    for bay in world.bays.iter().flatten().filter(|bay| bay.node == node) {
-        let empty = world.new_drive(bay.set, bay.drive_index);
-        empty.inject_fault(Fault::Rebuilding);
-        bay.replace(empty);
-        bay.retire_drive();
+    world.destroy_node(node);
+}
+
+impl World {
+    pub(crate) fn destroy_node(&self, node: usize) {
+        self.kill(node);
+        *self.destroyed_node.lock() = Some(node);
+        self.destroy_drives(drives_of(self, node));
+    }
+
+    /// Takes drives offline for good. Empty ones take their places in [`end_losses`].
+    pub(crate) fn destroy_drives(&self, drives: BTreeSet<u16>) {
+        tracing::debug!(at = ?self.net.elapsed(), ?drives, "destroying drives");
+        for bay in drives.iter().map(|drive| self.bay(*drive)) {
+            let empty = self.new_drive(bay.set, bay.drive_index);
+            empty.inject_fault(Fault::Rebuilding);
+            bay.replace(empty);
+            bay.retire_drive();
+        }
+        *self.lost_drives.lock() = drives;
+    }
+
+    pub(crate) fn is_destroyed(&self, bay: &DriveBay) -> bool {
+        self.plan.has_hazard(Hazard::NodeLoss)
+            && self
+                .lost_drives
+                .lock()
+                .contains(&bay.drive().identity().number)
     }
 }
 
-/// Checks that the contended slots are rebuilt without a destroyed node. Then starts that node with
-/// empty data drives, and declares all drives as returned.
+/// Checks that the contended slots are rebuilt, and a change of width finishes, without the
+/// destroyed drives. Then replaces those with empty ones, and declares all drives as returned.
 pub(crate) async fn end_losses(world: &Arc<World>) -> Result<(), String> {
     if world.plan.moves.is_none() {
         return Ok(());
     }
     let mut rng = Rng::new(world.plan.seed, 74);
-    let destroyed = *world.destroyed_node.lock();
-    if let Some(node) = destroyed {
-        let lost = drives_of(world, node);
+    if world.plan.has_hazard(Hazard::NodeLoss) {
+        let lost = world.lost_drives.lock().clone();
         let is_repaired = || {
             let layout = world.layout();
-            world.contended_slots().all(|slot| {
-                !lost
-                    .iter()
-                    .any(|drive| layout.rows[slot.index()].depends_on(*drive))
-            })
+            layout.previous.is_none()
+                && world.contended_slots().all(|slot| {
+                    !lost
+                        .iter()
+                        .any(|drive| layout.rows[slot.index()].depends_on(*drive))
+                })
         };
         let repair = async {
             while !is_repaired() {
+                if world.plan.changes_width {
+                    abort_uploads(world).await;
+                }
                 schedule(world, 0, &mut rng).await;
                 let _ = timeout(Duration::from_secs(5), world.wait_until(is_repaired)).await;
             }
         };
-        timeout(REPAIR_TIMEOUT, repair)
-            .await
-            .map_err(|_| format!("rows still depend on node {node}:{}", describe_moves(world)))?;
+        timeout(REPAIR_TIMEOUT, repair).await.map_err(|_| {
+            format!(
+                "rows still depend on drives {lost:?}:{}",
+                describe_moves(world)
+            )
+        })?;
         *world.destroyed_node.lock() = None;
-        world.start(node);
+        (0..world.plan.nodes).for_each(|node| world.start(node));
     }
     world.lost_drives.lock().clear();
     // One more schedule also invalidates those that are still in flight.

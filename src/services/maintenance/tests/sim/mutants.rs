@@ -73,18 +73,18 @@ pub(crate) const CAUGHT: &[(Mutant, u64)] = &[
     (Mutant::Disabled(ProtocolRule::FailureIsNotAbsence), 1),
     (
         Mutant::Disabled(ProtocolRule::NoPartialListing),
-        105_000_000_265,
+        159_000_000_265,
     ),
-    (Mutant::Disabled(ProtocolRule::ListByQuorum), 17_000_000_106),
+    (Mutant::Disabled(ProtocolRule::ListByQuorum), 36_000_000_106),
     (
         Mutant::Disabled(ProtocolRule::RepairCorruption),
-        3_000_000_061,
+        4_000_000_061,
     ),
-    (Mutant::AcceptAnyFence, 79_000_000_295),
+    (Mutant::AcceptAnyFence, 85_000_000_295),
     (Mutant::DropOlder, 3),
     (Mutant::DropTombstones, 3),
     (Mutant::RestartInEpoch, 23_000_000_010),
-    (Mutant::AckEarly, 30_000_000_029),
+    (Mutant::AckEarly, 30_000_000_037),
     (Mutant::NoSync, 3),
     (Mutant::VoteNotSynced, 13_000_000_009),
     (Mutant::VersioningWithoutSync, 2_000_000_033),
@@ -92,15 +92,15 @@ pub(crate) const CAUGHT: &[(Mutant, u64)] = &[
 
 /// Mutants that simulations with moves catch, and a seed for each.
 pub(crate) const CAUGHT_BY_MOVES: &[(Mutant, u64)] = &[
-    (Mutant::NoSeal, 364),
-    (Mutant::ReadAnyRow, 39_000_000_000),
+    (Mutant::NoSeal, 2_000_000_364),
+    (Mutant::ReadAnyRow, 58_000_000_000),
     (Mutant::CopyOnlyAdds, 115),
     (Mutant::NoChangeLog, 0),
     (Mutant::CopyOmitsQueue, 5),
 ];
 
 /// Mutants that simulations with object lock catch, and a seed for each.
-pub(crate) const CAUGHT_BY_OBJECT_LOCK: &[(Mutant, u64)] = &[(Mutant::OwnClock, 1)];
+pub(crate) const CAUGHT_BY_OBJECT_LOCK: &[(Mutant, u64)] = &[(Mutant::OwnClock, 5)];
 
 /// Mutants that simulations with foreign versions catch, and a seed for each.
 pub(crate) const CAUGHT_BY_FOREIGN_VERSIONS: &[(Mutant, u64)] = &[
@@ -114,15 +114,15 @@ pub(crate) const CAUGHT_BY_QUEUE: &[(Mutant, u64)] = &[
     (Mutant::Disabled(ProtocolRule::QueueDropNeedsProof), 0),
     (
         Mutant::Disabled(ProtocolRule::QueueLoadsBeforeDelivery),
-        16_000_000_005,
+        29_000_000_005,
     ),
     (
         Mutant::Disabled(ProtocolRule::QueueFollowsRecord),
-        60_000_000_003,
+        62_000_000_003,
     ),
     (
         Mutant::Disabled(ProtocolRule::QueueMovesWithSlot),
-        54_000_000_013,
+        56_000_000_013,
     ),
 ];
 

@@ -4,8 +4,8 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use cluster_state::{Command, LeaseGrant, PoolChange};
-use drive::{Fault, RecordKey};
+use cluster_state::{Command, LeaseGrant};
+use drive::{Fault, MemoryDrive, RecordKey};
 use tokio::time::{sleep, timeout};
 
 use crate::clients::key;
@@ -13,6 +13,7 @@ use crate::drives::DriveBay;
 use crate::moves::Hazard;
 use crate::mutants::Mutant;
 use crate::node::leaseholder_id;
+use crate::oracles::is_victim;
 use crate::rng::Rng;
 use crate::world::{MIRRORS, World};
 
@@ -98,7 +99,6 @@ enum FaultKind {
     Replace,
     Mirror,
     WipeRaftState,
-    MoveSlot,
 }
 
 /// Drive faults that end after a while.
@@ -130,7 +130,6 @@ pub(crate) async fn inject_faults(world: Arc<World>, mut rng: Rng) {
             enabled.raft_wipe && world.plan.nodes > 2,
             FaultKind::WipeRaftState,
         ),
-        (world.plan.pools, FaultKind::MoveSlot),
     ];
     let kinds = kinds.iter().filter(|(enabled, _)| *enabled);
     let kinds: Vec<FaultKind> = kinds.map(|(_, kind)| *kind).collect();
@@ -201,19 +200,6 @@ async fn inject(world: &Arc<World>, kind: FaultKind, duration: Duration, rng: &m
             world.start(node);
         }
         FaultKind::Replace | FaultKind::WipeRaftState => {}
-        FaultKind::MoveSlot => {
-            let slot = world.slot(rng.below(world.plan.keys)).number();
-            let slots = vec![(slot, rng.pick(&[0, 1]))];
-            propose(
-                world,
-                node,
-                Command::Pools(PoolChange::StartRelocation {
-                    slots,
-                    balanced: true,
-                }),
-            )
-            .await;
-        }
     }
 }
 
@@ -313,11 +299,19 @@ pub(crate) async fn expire_staged_files(world: Arc<World>, mut rng: Rng) {
 
 /// Corrupts the victim's copy of a random key.
 fn corrupt_victim(world: &World, rng: &mut Rng) {
-    let (set, drive_index) = world.plan.victim;
     let number = rng.below(world.plan.keys);
-    let drive = world.rows(number)[set][drive_index].drive();
-    let record_key = RecordKey::object(world.bucket(), &key(number));
-    let records = world.records(&drive, number).unwrap_or_default();
+    for (namespace, row) in world.rows(number) {
+        for (position, bay) in row.iter().enumerate() {
+            if is_victim(world, bay, position) {
+                corrupt_key(world, &bay.drive(), namespace, number, rng);
+            }
+        }
+    }
+}
+
+fn corrupt_key(world: &World, drive: &MemoryDrive, namespace: u16, number: usize, rng: &mut Rng) {
+    let record_key = RecordKey::object(world.bucket(), &key(number)).in_namespace(namespace);
+    let records = world.records(drive, namespace, number).unwrap_or_default();
     // Index corruption is a separate case: a drive that detects it is rebuilt.
     for header in records.iter().map(|record| record.header) {
         let created_seq = header.created_seq;

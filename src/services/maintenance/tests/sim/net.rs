@@ -56,8 +56,8 @@ pub(crate) enum Traffic {
 /// The maximum delay of control traffic, apart from outliers.
 const CONTROL_DELAY_MAX_MS: usize = 5;
 
-/// The highest sequence number seen for each version in each pool.
-type LatestSeqs = HashMap<(u16, RecordKey, VersionId), SequenceNumber>;
+/// The highest sequence number seen for each version in each namespace.
+type LatestSeqs = HashMap<(RecordKey, VersionId), SequenceNumber>;
 
 /// The ways in which a running node is slow or wrong.
 #[derive(Debug, Clone, Copy)]
@@ -183,10 +183,10 @@ impl Net {
     }
 
     /// Records that a commit has reached a drive.
-    pub(crate) fn observe_commit(&self, pool: u16, record_key: &RecordKey, header: &RecordHeader) {
+    pub(crate) fn observe_commit(&self, record_key: &RecordKey, header: &RecordHeader) {
         let (known, newest) = &mut *self.latest_seqs.lock();
         let known = known
-            .entry((pool, record_key.clone(), header.version))
+            .entry((record_key.clone(), header.version))
             .or_insert(SequenceNumber::ZERO);
         if *known < header.seq {
             *known = header.seq;
@@ -194,18 +194,9 @@ impl Net {
         }
     }
 
-    /// Whether no drive of a pool has seen a later change of this version.
-    pub(crate) fn is_newest(
-        &self,
-        pool: u16,
-        record_key: RecordKey,
-        header: &RecordHeader,
-    ) -> bool {
-        self.latest_seqs
-            .lock()
-            .0
-            .get(&(pool, record_key, header.version))
-            == Some(&header.seq)
+    /// Whether no drive has seen a later change of this version.
+    pub(crate) fn is_newest(&self, record_key: RecordKey, header: &RecordHeader) -> bool {
+        self.latest_seqs.lock().0.get(&(record_key, header.version)) == Some(&header.seq)
     }
 
     /// Checks a Raft record for nonce reuse. All such records are encrypted with the same key.

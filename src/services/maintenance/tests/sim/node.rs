@@ -13,8 +13,8 @@ use cluster_state::{
 use crypto::VersionMac;
 use drive::{Drive, Fault, MemoryDrive, Status};
 use maintenance::{Maintenance, MaintenanceConfig, StoreSync};
-use placement::LeaseholderId;
-use store::{SetConfig, Store, StoreServices};
+use placement::{ConfiguredParity, LeaseholderId};
+use store::{Store, StoreConfig, StoreServices};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
@@ -85,20 +85,7 @@ impl Node {
         while cluster_state.view().deployment.is_empty() {
             sleep(world.plan.gossip_interval).await;
         }
-        let sets: Vec<Vec<DriveClient>> = world
-            .bays
-            .iter()
-            .map(|set| drive_clients(world, local, set))
-            .collect();
-        let config = |clients: &Vec<DriveClient>| SetConfig {
-            deployment: deployment(),
-            pool: clients[0].identity().pool,
-            drives: as_dyn_drives(clients),
-            nodes: clients.iter().map(DriveClient::node).collect(),
-            standard: world.plan.geometry,
-            reduced: world.plan.geometry,
-            membership: Epoch::default(),
-        };
+        let clients = drive_clients(world, local, &world.bays.concat());
         let (synced_tx, synced_index) = watch::channel(0);
         let forwarder = SimForwarder {
             world: Arc::clone(world),
@@ -106,7 +93,13 @@ impl Node {
             cluster_state: Arc::clone(&cluster_state),
             synced_index,
         };
-        let configs = sets.iter().map(config).collect();
+        let config = StoreConfig {
+            deployment: deployment(),
+            drives: as_dyn_drives(&clients),
+            layout: &cluster_state.view().layout.clone(),
+            parity: ConfiguredParity::default(),
+            membership: Epoch::default(),
+        };
         let services = StoreServices {
             transport: Arc::new(forwarder),
             // On wide sets, every other node writes objects above `INLINE_MAX` inline.
@@ -118,10 +111,9 @@ impl Node {
             queue_rules: Vec::from_iter(world.plan.queue.then(|| Arc::clone(&world.queue) as _)),
             ..StoreServices::fixture()
         };
-        let store = Arc::new(Store::new(deployment(), configs, services));
-        store.set_slot_pools(&maintenance::slot_owners(&cluster_state.view().pools));
-        maintenance::apply_layouts(&cluster_state.view(), &store);
-        maintenance::load_layouts(&store).await;
+        let store = Arc::new(Store::new(config, services));
+        maintenance::apply_layout(&cluster_state.view(), &store);
+        maintenance::load_layout(&store).await;
         export_drives(world, local, &store);
         let (node, start) = leaseholder_id(world, local);
         let sync = StoreSync::new(node, start).run(
@@ -161,7 +153,7 @@ impl Node {
         tasks.spawn(Arc::clone(services).manage_drives(Arc::clone(world)));
         loop {
             sleep(DRIVE_POLL_INTERVAL).await;
-            sets.iter().flatten().for_each(DriveClient::poll_status);
+            clients.iter().for_each(DriveClient::poll_status);
         }
     }
 }
@@ -173,8 +165,7 @@ fn export_drives(world: &World, local: Process, store: &Store) {
         .flatten()
         .filter(|bay| bay.node == local.node)
     {
-        let (pool, number) = world.address_of(&bay.drive());
-        bay.export(store.export_drive(pool, number));
+        bay.export(Some(store.export_drive(bay.drive().identity().number)));
     }
 }
 
@@ -205,10 +196,6 @@ fn maintenance_config(world: &World) -> MaintenanceConfig {
 
 /// Opens the cluster state, retrying until enough mirror drives are available.
 async fn open_cluster_state(world: &Arc<World>, local: Process) -> Arc<ClusterState> {
-    let node = NodeConfig {
-        pools: [0].into(),
-        ..NodeConfig::default()
-    };
     loop {
         let net = Arc::clone(&world.net);
         let gossip = Arc::clone(world);
@@ -221,7 +208,7 @@ async fn open_cluster_state(world: &Arc<World>, local: Process) -> Arc<ClusterSt
         let drives = as_dyn_drives(&drive_clients(world, local, &world.mirrors[local.node]));
         let config = ClusterStateConfig {
             nodes: (0..world.plan.nodes)
-                .map(|at| (node_id(at), node.clone()))
+                .map(|at| (node_id(at), NodeConfig::default()))
                 .collect(),
             transport: Arc::new(SimRaftTransport(Arc::clone(world), local)),
             live_nodes: Arc::new(live),
@@ -311,9 +298,7 @@ async fn allocate_leases(world: Arc<World>, local: Process, cluster_state: Arc<C
 pub(crate) fn assignment_of(drive: &MemoryDrive) -> PositionedDrive {
     let identity = drive.identity();
     PositionedDrive {
-        pool: identity.pool,
-        set: identity.set,
-        index: identity.drive_index,
+        number: identity.number,
         drive: identity.drive.to_string(),
     }
 }
@@ -328,12 +313,12 @@ impl Services {
                 .bays
                 .iter()
                 .flatten()
-                .filter(|bay| bay.node == self.process.node)
+                .filter(|bay| bay.node == self.process.node && !world.is_destroyed(bay))
             {
                 if let Some(replacement) = bay.replacement() {
                     self.admit_drive(&world, bay, &replacement).await;
                 } else if bay.drive().status() == Status::Rebuilding {
-                    self.activate_if_rebuilt(&world, bay).await;
+                    self.activate_if_rebuilt(bay).await;
                 }
             }
         }
@@ -359,15 +344,12 @@ impl Services {
                 .rfind(|peer| peer.drive_index != bay.drive_index)?;
             copy_fences(&peer.drive(), replacement);
         } else {
-            let PositionedDrive {
-                pool, set, index, ..
-            } = assignment_of(replacement);
             let membership = self
                 .cluster_state
                 .view()
-                .admission_epoch((pool, set, index));
+                .admission_epoch(replacement.identity().number);
             self.store
-                .fence_admitted_drive(replacement, membership)
+                .fence_admitted_drive(Arc::new(replacement.clone()), membership)
                 .await
                 .ok()?;
         }
@@ -380,27 +362,21 @@ impl Services {
         }
         world.net.wait_runnable(self.process).await;
         bay.install_replacement();
-        let (pool, number) = world.address_of(replacement);
-        self.store.on_drive_reattached(pool, number);
+        self.store
+            .on_drive_reattached(replacement.identity().number);
         Some(())
     }
 
     /// Lets a drive count toward quorum once its rebuild is complete.
-    async fn activate_if_rebuilt(&self, world: &World, bay: &DriveBay) {
+    async fn activate_if_rebuilt(&self, bay: &DriveBay) {
         let up_to_date = self.store.healer().verified_drives();
         let drive = bay.drive();
-        let (pool, number) = world.address_of(&drive);
+        let number = drive.identity().number;
         let state = self.cluster_state.view();
-        let admissions = state.admissions(pool);
-        let rows = state.layouts[&pool]
-            .rows
-            .iter()
-            .filter(|row| row.drives.contains(&number));
-        let fence = rows.map(|row| row.effective_fence(&admissions)).max();
+        let fence = state.layout.rebuild_fence(number, &state.admissions());
         let rebuilt = store::VerifiedDrive {
-            pool,
             drive: number,
-            membership_epoch: Epoch::from_u64(fence.unwrap_or(0)),
+            membership_epoch: Epoch::from_u64(fence),
         };
         let assignment = assignment_of(&drive);
         if up_to_date.contains(&rebuilt)

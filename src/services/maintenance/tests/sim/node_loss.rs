@@ -235,7 +235,7 @@ impl SimulationPlan {
             ops_per_client: WRITES_PER_KEY,
             delay_max_ms: rng.pick(&[2, 5, 10]),
             versioning: rng.pick(&[Off, Off, Off, Enabled, Enabled, Suspended]),
-            pools: false,
+            changes_width: false,
             loses_writes: false,
             gossip_interval: Duration::from_millis(250),
             poll_interval: rng.millis(200, 1_000),

@@ -27,7 +27,7 @@ const OPS_PER_OPERATOR: usize = 8;
 pub(crate) fn create_bucket(name: &str, attempt: u64) -> Command {
     Command::CreateBucket {
         name: name.to_owned(),
-        id: BuildHasherDefault::<DefaultHasher>::new().hash_one((name, attempt)),
+        id: BuildHasherDefault::<DefaultHasher>::new().hash_one((name, attempt)) >> 8,
         created_ms: 1,
         object_lock: false,
     }

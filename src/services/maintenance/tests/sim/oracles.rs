@@ -18,7 +18,7 @@ use crate::drives::{DRIVE_TIMEOUT, DriveBay, describe_header, describe_key};
 use crate::moves::Hazard;
 use crate::rng::Rng;
 use crate::world::World;
-use crate::{foreign, move_oracles};
+use crate::{foreign, move_oracles, width};
 
 /// How long healing may take after all faults have ended.
 const HEAL_TIMEOUT: Duration = Duration::from_secs(300);
@@ -36,16 +36,11 @@ pub(crate) async fn compare_views(world: Arc<World>, cluster_state: Arc<ClusterS
         let view = cluster_state.view();
         world.net.trace_event(&[1, index]);
         if !world.states.lock().contains_key(&index) {
-            tracing::debug!(at = ?world.net.elapsed(), moves = ?view.pools.relocations, "entry {index:x}");
+            tracing::debug!(at = ?world.net.elapsed(), width = width::describe(&view.layout), "entry {index:x}");
         }
         let mut states = world.states.lock();
-        if let Some(layout) = view
-            .layouts
-            .get(&0)
-            .filter(|layout| layout.plan_revision > 0)
-            && states.range(index..).next().is_none()
-        {
-            move_oracles::observe_layout(&world, layout, index);
+        if view.layout.plan_revision > 0 && states.range(index..).next().is_none() {
+            move_oracles::observe_layout(&world, &view.layout, index);
         }
         let first = states.entry(index).or_insert_with(|| Arc::clone(&view));
         // Equal values could still serialize differently in snapshots and backups.
@@ -57,12 +52,12 @@ pub(crate) async fn compare_views(world: Arc<World>, cluster_state: Arc<ClusterS
     }
 }
 
-/// Serializes the state without its leases and layouts. Their encoding cannot vary, and would take
+/// Serializes the state without its leases and layout. Their encoding cannot vary, and would take
 /// much of the CPU time.
 fn serialize_state(state: &State) -> Vec<u8> {
     let without_leases = State {
         leases: Vec::new(),
-        layouts: Default::default(),
+        layout: Default::default(),
         ..state.clone()
     };
     serde_json::to_vec(&without_leases).unwrap()
@@ -77,14 +72,16 @@ pub(crate) async fn monitor_copies(world: Arc<World>, number: usize) {
         let Some(now) = copies(&world, number) else {
             continue;
         };
-        for lost @ (pool, position, header) in &before {
-            if is_monitored(&world, number, *position)
+        for lost @ (namespace, position, header) in &before {
+            if is_monitored(&world, *namespace, number, *position)
                 && !now.contains(lost)
-                && world.net.is_newest(*pool, record_key.clone(), header)
+                && world
+                    .net
+                    .is_newest(record_key.in_namespace(*namespace), header)
             {
                 let all = before
                     .iter()
-                    .filter(|copy| (copy.0, copy.2) == (*pool, *header));
+                    .filter(|copy| (copy.0, copy.2) == (*namespace, *header));
                 if quorum::is_write_quorum(header, all.map(|copy| copy.1).collect()) {
                     world
                         .net
@@ -97,19 +94,23 @@ pub(crate) async fn monitor_copies(world: Arc<World>, number: usize) {
 }
 
 /// Returns whether a position must have the copies that it had, whichever drive holds it now.
-fn is_monitored(world: &World, number: usize, position: usize) -> bool {
-    if world.plan.moves.is_none() {
+fn is_monitored(world: &World, namespace: u16, number: usize, position: usize) -> bool {
+    if world.plan.has_fixed_layout() {
         return true;
     }
     let layout = world.layout();
-    let row = &layout.rows[world.slot(number).index()];
+    let Some((_, row)) =
+        width::rows_of(&layout, world.slot(number)).find(|(id, _)| *id == namespace)
+    else {
+        return false;
+    };
     let bay = world.bay(row.drives[position]);
     row.state(position) <= PositionState::Switching
         && bay.drive().status() != drive::Status::Rebuilding
         && !is_victim(world, bay, position)
 }
 
-fn is_victim(world: &World, bay: &DriveBay, position: usize) -> bool {
+pub(crate) fn is_victim(world: &World, bay: &DriveBay, position: usize) -> bool {
     match world.plan.moves {
         Some(moves) if moves.hazard == Hazard::Corruption => position == world.plan.victim.1,
         Some(moves) if moves.hazard != Hazard::DriveLoss => false,
@@ -117,24 +118,30 @@ fn is_victim(world: &World, bay: &DriveBay, position: usize) -> bool {
     }
 }
 
-/// Returns the pool, position and header of each intact copy of a key, except on the drive
+/// Returns the namespace, position and header of each intact copy of a key, except on the drive
 /// chosen for corruption or replacement. Returns `None` unless all drives respond.
 fn copies(world: &World, number: usize) -> Option<Vec<(u16, usize, RecordHeader)>> {
     let mut copies = Vec::new();
     let rows = world.rows(number);
-    let positions = rows.iter().flat_map(|row| row.iter().enumerate());
-    for (position, bay) in positions.filter(|(position, bay)| !is_victim(world, bay, *position)) {
+    let positions = rows.iter().flat_map(|(namespace, row)| {
+        row.iter()
+            .enumerate()
+            .map(|(position, bay)| (*namespace, position, bay))
+    });
+    for (namespace, position, bay) in
+        positions.filter(|(_, position, bay)| !is_victim(world, bay, *position))
+    {
         let drive = bay.drive();
         let files = bay.drive().files();
         let records = world
-            .records(&drive, number)?
+            .records(&drive, namespace, number)?
             .into_iter()
             .filter_map(|found| found.record);
         let intact = records.filter(|record| {
             record.header.kind != RecordKind::Tombstone
                 && record.files.iter().all(|file| files.contains(file))
         });
-        copies.extend(intact.map(|record| (drive.identity().pool, position, record.header)));
+        copies.extend(intact.map(|record| (namespace, position, record.header)));
     }
     Some(copies)
 }
@@ -178,27 +185,27 @@ fn reports_healed(world: &World) -> bool {
                 .values()
                 .all(|assignment| assignment.in_quorum)
             && state.buckets.values().all(|bucket| !bucket.deleting)
-            && state.pools.relocations.is_empty()
-            && state.layouts.values().all(|layout| layout.is_settled())
+            && state.layout.is_settled()
     });
     let is_online = |bay: &Arc<DriveBay>| bay.drive().status() == drive::Status::Online;
-    is_healthy && world.is_fully_serving() && world.all_bays().all(is_online)
+    is_healthy
+        && world.is_fully_serving()
+        && world.all_bays().all(is_online)
+        && width::retired_data(world).is_empty()
 }
 
 /// Returns all of a drive's records in the bucket.
 fn drive_contents(world: &World, drive: &MemoryDrive) -> Vec<(RecordKey, RecordHeader)> {
-    let prefix = world.bucket().as_u64().to_be_bytes().to_vec();
-    scan_drive(drive, prefix).unwrap_or_default()
+    let mut records = scan_drive(drive).unwrap_or_default();
+    records.retain(|(record_key, _)| record_key.bucket() == world.bucket());
+    records
 }
 
-/// Returns a drive's records with a prefix, or `None` if the scan fails or would block.
-pub(crate) fn scan_drive(
-    drive: &MemoryDrive,
-    prefix: Vec<u8>,
-) -> Option<Vec<(RecordKey, RecordHeader)>> {
+/// Returns a drive's records in all namespaces, or `None` if the scan fails or would block.
+pub(crate) fn scan_drive(drive: &MemoryDrive) -> Option<Vec<(RecordKey, RecordHeader)>> {
     let scan = Scan {
-        start: prefix.clone(),
-        prefix,
+        start: Vec::new(),
+        prefix: Vec::new(),
         delimiter: None,
         selector: VersionSelector::All,
         max_records: 10_000,
@@ -237,25 +244,30 @@ fn has_upload_records(world: &World, drive: &MemoryDrive) -> bool {
     })
 }
 
+/// Aborts the open uploads, which keep their keys from relocating. Returns whether any may remain.
+pub(crate) async fn abort_uploads(world: &World) -> bool {
+    let Some(services) = world.serving().into_iter().next() else {
+        return true;
+    };
+    let foreign = services
+        .cluster_state
+        .view()
+        .buckets
+        .get(foreign::BUCKET)
+        .map(|bucket| bucket.id());
+    let mut has_uploads = false;
+    for bucket in [world.bucket()].into_iter().chain(foreign) {
+        has_uploads |= services.store.multipart().abort_all(bucket, now()).await != Ok(0);
+    }
+    has_uploads
+}
+
 /// Waits until all nodes report that healing is complete, then verifies that it is.
 pub(crate) async fn check_healed(world: &World) -> Result<(), String> {
     let since = world.net.elapsed();
     while world.net.elapsed() < since + HEAL_TIMEOUT {
         sleep(Duration::from_secs(1)).await;
-        let Some(services) = world.services(0) else {
-            continue;
-        };
-        // An open upload keeps its key from moving to another pool.
-        let foreign = services
-            .cluster_state
-            .view()
-            .buckets
-            .get(foreign::BUCKET)
-            .map(|bucket| bucket.id());
-        let mut has_uploads = false;
-        for bucket in [world.bucket()].into_iter().chain(foreign) {
-            has_uploads |= services.store.multipart().abort_all(bucket, now()).await != Ok(0);
-        }
+        let has_uploads = abort_uploads(world).await;
         let started = world.net.elapsed();
         if !has_uploads && reports_healed(world) {
             // A healthy cluster collects tombstones, which leave the drives one at a time.
@@ -278,11 +290,11 @@ pub(crate) async fn check_healed(world: &World) -> Result<(), String> {
 async fn verify_drives(world: &World) -> Result<(), String> {
     move_oracles::check_released(world)?;
     for number in 0..world.plan.keys {
-        for set in world.rows(number) {
+        for (namespace, set) in world.rows(number) {
             // Ignore older records of a version, which drives remove lazily on their next write.
             let newest = |bay: &Arc<DriveBay>| {
                 let mut headers: Vec<RecordHeader> = world
-                    .records(&bay.drive(), number)?
+                    .records(&bay.drive(), namespace, number)?
                     .iter()
                     .map(|record| record.header)
                     .collect();
@@ -350,11 +362,7 @@ pub(crate) async fn describe_unhealed(world: &World) -> String {
             .filter(|assignment| !assignment.in_quorum)
             .count();
         let process = services.process;
-        let moves = &state.pools.relocations;
-        report += &format!(
-            "\n    {process:?}: leader {leader:?}, {rebuilding} drives rebuilding, relocating \
-                 {moves:?}"
-        );
+        report += &format!("\n    {process:?}: leader {leader:?}, {rebuilding} drives rebuilding");
         for number in 0..world.plan.keys {
             let healed = services
                 .store
@@ -366,7 +374,7 @@ pub(crate) async fn describe_unhealed(world: &World) -> String {
             }
         }
     }
-    report + &move_oracles::describe_moves(world)
+    report + &move_oracles::describe_moves(world) + &width::retired_data(world).concat()
 }
 
 /// Reads all keys with one random drive offline at a time, without waiting for healing.
@@ -411,12 +419,12 @@ pub(crate) async fn final_reads(world: &Arc<World>, history: &Arc<History>) -> R
             return Err(format!("node {node} failed to list the bucket"));
         }
     }
-    let drives = world.plan.geometry.drives();
-    let parity = world.plan.geometry.parity();
+    let (_, row) = &world.rows(0)[0];
+    let (drives, parity) = (row.len(), usize::from(world.layout().parity));
     let first = rng.below(drives);
     let offline = (first..first + parity).map(|drive_index| drive_index % drives);
     let offline: Vec<MemoryDrive> = offline
-        .map(|drive_index| world.bays[0][drive_index].drive())
+        .map(|drive_index| row[drive_index].drive())
         .collect();
     offline
         .iter()

@@ -2,14 +2,14 @@
 //! and the first deliveries of a key are in order.
 //!
 //! Every change of every workload goes to two targets. One is unreliable. The other is down until
-//! all faults, rebuilds and pool moves have ended, so its entries must survive them all.
+//! all faults, rebuilds and relocations have ended, so its entries must survive them all.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use drive::{Drive, Fault, MemoryDrive, QueueEntryId};
+use drive::{Fault, MemoryDrive};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use store::{
@@ -198,8 +198,9 @@ pub(crate) async fn check(
 
 /// Returns drives without which every row still has a read quorum.
 fn surplus_drives(world: &World, preferred: impl Iterator<Item = usize>) -> Vec<MemoryDrive> {
-    let quorum = world.plan.geometry.read_quorum();
-    if world.plan.moves.is_none() {
+    let layout = world.layout();
+    let quorum = usize::from(layout.width.div_ceil(2));
+    if world.plan.has_fixed_layout() {
         let online: BTreeSet<_> = preferred.take(quorum).collect();
         let offline = world
             .bays
@@ -208,7 +209,6 @@ fn surplus_drives(world: &World, preferred: impl Iterator<Item = usize>) -> Vec<
             .filter(|bay| !online.contains(&bay.drive_index));
         return offline.map(|bay| bay.drive()).collect();
     }
-    let layout = world.layout();
     let rows = BTreeSet::from_iter(layout.rows.iter().map(|row| &row.drives));
     let mut offline = Vec::new();
     for (drive, _) in layout.present_drives() {
@@ -236,22 +236,12 @@ async fn check_cleaned_up(world: &World) -> Result<(), String> {
             let mut scan = services.store.healer().scan(None);
             while scan.step().await {}
         }
-        let owners = world
-            .cluster_state(0)
-            .unwrap()
-            .view()
-            .pools
-            .slot_owners
-            .clone();
-        left.clear();
-        for drive in world.bays.iter().flatten().map(|bay| bay.drive()) {
-            // A delayed message can leave an entry in a pool that its slot has left.
-            let is_owned = |id: &QueueEntryId| {
-                let owner = owners.get(id.change.slot.index());
-                owner.is_none_or(|pool| *pool == drive.identity().pool)
-            };
-            left.extend(drive.queue_entries().into_iter().filter(is_owned));
-        }
+        left = world
+            .bays
+            .iter()
+            .flatten()
+            .flat_map(|bay| bay.drive().queue_entries())
+            .collect();
         if left.is_empty() {
             return Ok(());
         }
@@ -262,10 +252,12 @@ async fn check_cleaned_up(world: &World) -> Result<(), String> {
 /// Checks that the targets know of every version that exists, even if its write was interrupted.
 fn check_versions_reported(world: &World) -> Result<(), String> {
     let events = world.queue.events.lock();
-    for (number, set) in (0..world.plan.keys)
+    for (number, (namespace, set)) in (0..world.plan.keys)
         .flat_map(|number| world.rows(number).into_iter().map(move |set| (number, set)))
     {
-        let mut records = world.records(&set[0].drive(), number).unwrap_or_default();
+        let mut records = world
+            .records(&set[0].drive(), namespace, number)
+            .unwrap_or_default();
         records.sort_by_key(|record| (record.header.version, std::cmp::Reverse(record.header.seq)));
         records.dedup_by_key(|record| record.header.version);
         let id = (world.bucket(), key(number).as_str().to_owned());

@@ -11,7 +11,7 @@ use drive::{
     VersionSelector,
 };
 use futures_util::FutureExt;
-use layout::Layout;
+use layout::{Layout, Row};
 use parking_lot::Mutex;
 use proto::raft::{Response, StatusRequest};
 use store::Versioning;
@@ -34,7 +34,7 @@ use crate::partial::{self, PartialPlan};
 use crate::queue::{self, QueueOracle};
 use crate::rng::Rng;
 use crate::transport::node_id;
-use crate::{handles, operators, oracles};
+use crate::{handles, operators, oracles, width};
 
 /// A run that exceeds this simulated time is considered hung.
 const SIMULATED_TIME_MAX: Duration = Duration::from_secs(3_600);
@@ -64,8 +64,8 @@ pub(crate) struct SimulationPlan {
     /// The `(set, index)` of the only drive that is corrupted or replaced, since other drives may
     /// already lack copies.
     pub(crate) victim: (usize, usize),
-    /// Whether each set is a pool.
-    pub(crate) pools: bool,
+    /// Whether the width of the rows keeps changing.
+    pub(crate) changes_width: bool,
     pub(crate) versioning: Versioning,
     /// Whether objects are encrypted.
     pub(crate) encrypted: bool,
@@ -123,7 +123,7 @@ impl SimulationPlan {
             think_max_ms: rng.pick(&[100, 200]),
             delay_max_ms: rng.pick(&[5, 10]),
             lease_churn: true,
-            pools: false,
+            changes_width: false,
             versioning: if rng.one_in(4) {
                 Versioning::Off
             } else {
@@ -136,6 +136,10 @@ impl SimulationPlan {
             faults: FaultSet::for_lease_churn(&mut rng),
             ..Self::new(seed)
         }
+    }
+
+    pub(crate) fn has_fixed_layout(&self) -> bool {
+        self.moves.is_none() && !self.changes_width
     }
 
     pub(crate) fn new(seed: u64) -> Self {
@@ -163,7 +167,7 @@ impl SimulationPlan {
             think_max_ms: rng.pick(&[50, 300, 1_000]),
             delay_max_ms: rng.pick(&[1, 10, 60]),
             lease_churn: false,
-            pools: sets > 1 && !rng.one_in(3),
+            changes_width: sets > 1 && !rng.one_in(3),
             versioning: if rng.one_in(4) {
                 Versioning::Enabled
             } else {
@@ -276,7 +280,6 @@ impl World {
         (0..self.plan.nodes).for_each(|node| self.start(node));
         self.wait_until(|| self.cluster_state(0).is_some()).await;
         let cluster_state = self.cluster_state(0).unwrap();
-        let owners = (0..Slot::COUNT).map(|slot| slot % 2);
         let bootstrap = Command::Bootstrap {
             deployment: deployment().to_string(),
             drives: self
@@ -285,8 +288,7 @@ impl World {
                 .flatten()
                 .map(|bay| assignment_of(&bay.drive()))
                 .collect(),
-            slot_owners: owners.filter(|_| self.plan.pools).collect(),
-            layouts: self.initial_layouts(),
+            layout: Box::new(self.initial_layout()),
         };
         for command in [bootstrap, operators::create_bucket("bucket", 0)] {
             cluster_state.propose(command).await.unwrap();
@@ -305,52 +307,53 @@ impl World {
         }
     }
 
-    fn initial_layouts(&self) -> BTreeMap<u16, Layout> {
-        let width = u8::try_from(self.plan.geometry.drives()).unwrap();
+    fn initial_layout(&self) -> Layout {
+        let geometry = self.plan.geometry;
+        let [width, parity] =
+            [geometry.drives(), geometry.parity()].map(|count| count.try_into().unwrap());
         let racks = self.plan.moves.map_or(1, |moves| moves.racks as u64);
-        let pools = self
-            .bays
-            .chunks(if self.plan.pools { 1 } else { usize::MAX });
-        let layouts = pools.map(|sets| {
-            let mut layout = Layout::new(width, sets.iter().flatten().map(|bay| node_id(bay.node)));
-            for entry in layout.drives.iter_mut().filter(|_| racks > 1) {
-                entry.labels.rack = (entry.node % racks).to_string();
-            }
-            layout
-        });
-        (0..).zip(layouts).collect()
+        let mut layout = Layout::new(
+            width,
+            parity,
+            self.bays.iter().flatten().map(|bay| node_id(bay.node)),
+        );
+        for entry in layout.drives.iter_mut().filter(|_| racks > 1) {
+            entry.labels.rack = (entry.node % racks).to_string();
+        }
+        layout
     }
 
-    /// Returns the newest layout of the first pool that any node has applied.
+    /// Returns the newest layout that any node has applied.
     pub(crate) fn layout(&self) -> Shared<Layout> {
-        self.states.lock().values().next_back().unwrap().layouts[&0].clone()
+        self.states
+            .lock()
+            .values()
+            .next_back()
+            .unwrap()
+            .layout
+            .clone()
     }
 
-    /// Returns the bay of a drive of the first pool.
+    /// Returns the bay of a drive.
     pub(crate) fn bay(&self, drive: u16) -> &Arc<DriveBay> {
         self.bays.iter().flatten().nth(drive.into()).unwrap()
     }
 
-    /// Returns a drive's pool, and its number there.
-    pub(crate) fn address_of(&self, drive: &impl Drive) -> (u16, u16) {
-        let Identity {
-            pool,
-            set,
-            drive_index,
-            ..
-        } = drive.identity();
-        let width = u16::try_from(self.plan.geometry.drives()).unwrap();
-        (pool, set * width + u16::from(drive_index))
-    }
-
-    /// Returns the rows that may store a key: its current one if positions move, or else all.
-    pub(crate) fn rows(&self, number: usize) -> Vec<Vec<Arc<DriveBay>>> {
-        if self.plan.moves.is_none() {
-            return self.bays.clone();
+    /// Returns the rows that may store a key, with their namespaces. While the layout is fixed, it
+    /// returns all rows.
+    pub(crate) fn rows(&self, number: usize) -> Vec<(u16, Vec<Arc<DriveBay>>)> {
+        if self.plan.has_fixed_layout() {
+            return self.bays.iter().map(|set| (0, set.clone())).collect();
         }
-        let layout = self.layout();
-        let drives = layout.rows[self.slot(number).index()].drives.iter();
-        vec![drives.map(|drive| Arc::clone(self.bay(*drive))).collect()]
+        let bays = |row: &Row| {
+            row.drives
+                .iter()
+                .map(|drive| Arc::clone(self.bay(*drive)))
+                .collect()
+        };
+        width::rows_of(&self.layout(), self.slot(number))
+            .map(|(namespace, row)| (namespace, bays(row)))
+            .collect()
     }
 
     pub(crate) fn contended_slots(&self) -> impl Iterator<Item = Slot> {
@@ -387,13 +390,10 @@ impl World {
             *drives += 1;
             *drives
         };
-        let (pool, set) = if self.plan.pools { (set, 0) } else { (0, set) };
         let identity = Identity {
             deployment: deployment(),
             drive: DriveId::from_bytes([number; 16]),
-            pool: u16::try_from(pool).unwrap(),
-            set: u16::try_from(set).unwrap(),
-            drive_index: u8::try_from(drive_index).unwrap(),
+            number: u16::try_from(set * self.plan.geometry.drives() + drive_index).unwrap(),
         };
         let drive = MemoryDrive::new(identity, self.plan.seed ^ u64::from(number));
         if self.plan.mutant == Some(Mutant::NoSync) {
@@ -467,11 +467,18 @@ impl World {
     }
 
     /// Returns a drive's records of a key, or `None` if the read fails or would block.
-    pub(crate) fn records(&self, drive: &MemoryDrive, number: usize) -> Option<Vec<DriveRecord>> {
+    pub(crate) fn records(
+        &self,
+        drive: &MemoryDrive,
+        namespace: u16,
+        number: usize,
+    ) -> Option<Vec<DriveRecord>> {
         let request = RecordsRequest {
             raise_fence: None,
-            slot: self.slot(number),
-            record_key: Arc::new(RecordKey::object(self.bucket(), &key(number))),
+            slot: self.slot(number).in_namespace(namespace),
+            record_key: Arc::new(
+                RecordKey::object(self.bucket(), &key(number)).in_namespace(namespace),
+            ),
             selector: VersionSelector::All,
             frames: InlineFrames::All,
             membership: types::Epoch::default(),
@@ -532,6 +539,9 @@ fn start_nemesis(world: &Arc<World>) -> JoinSet<()> {
         nemesis.spawn(inject_faults(Arc::clone(world), rng(stream)));
     }
     moves::start_nemesis(world, &mut nemesis);
+    if plan.changes_width {
+        nemesis.spawn(width::change_widths(Arc::clone(world), rng(75)));
+    }
     if plan.expires_staged {
         nemesis.spawn(expire_staged_files(Arc::clone(world), rng(8)));
     }

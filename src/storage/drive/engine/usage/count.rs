@@ -6,7 +6,7 @@ use std::ops::Range;
 
 use types::{SequenceNumber, Slot};
 
-use super::{ALL_BUCKETS, visit_counters};
+use super::{ALL_BUCKETS, IDS_PER_NAMESPACE, visit_counters};
 use crate::api::Error;
 use crate::engine::index_value::{IndexValue, decode_seqs, decode_value};
 use crate::engine::keys::{self, RECORDS_START, UsageId};
@@ -37,10 +37,15 @@ pub(super) fn add<K: Ord>(sums: &mut BTreeMap<K, UsageCounters>, id: K, delta: U
     }
 }
 
+/// Returns the bucket ID of a key with the namespace in its top byte.
+fn stored_bucket_id(key: &RecordKey) -> u64 {
+    u64::from(key.namespace()) * IDS_PER_NAMESPACE + key.bucket().as_u64()
+}
+
 /// Adds the usage of a key to its bucket.
 fn add_to_bucket(deltas: &mut Deltas, key: &RecordKey, slot: Slot, delta: UsageCounters) {
     for slot in [None, Some(slot)] {
-        add(deltas, (key.bucket().as_u64(), slot), delta);
+        add(deltas, (stored_bucket_id(key), slot), delta);
     }
 }
 
@@ -275,7 +280,7 @@ impl FullCount {
 
     fn begin_key(&mut self, next: Option<(RecordKey, Slot)>) {
         if let Some((key, _)) = &next {
-            self.uncompared.end = key.bucket().as_u64();
+            self.uncompared.end = stored_bucket_id(key);
         }
         let key_usage = take(&mut self.key_usage);
         if let Some((finished, slot)) = std::mem::replace(&mut self.record_key, next) {

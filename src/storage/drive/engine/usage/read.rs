@@ -7,7 +7,7 @@ use std::time::Duration;
 use types::{BucketId, Slot, SlotMask};
 
 use super::count::{ChangeCounter, Deltas, add};
-use super::{ALL_BUCKETS, Accuracy, can_flush, runs_of, visit_counters};
+use super::{ALL_BUCKETS, Accuracy, IDS_PER_NAMESPACE, can_flush, runs_of, visit_counters};
 use crate::api::Error;
 use crate::engine::keys;
 use crate::engine::shared::EngineState;
@@ -19,6 +19,8 @@ use crate::usage::{DriveUsage, UsageCounters};
 const MAX_UNFLUSHED_COST: usize = 16 << 10;
 /// Limit on buckets times masks in a [`MaskCache`]. Each takes 30 to 200 bytes.
 const MAX_CACHED_SUMS: usize = 64 << 10;
+/// A change of width has two namespaces in use.
+const MAX_CACHED_NAMESPACES: usize = 2;
 
 /// The sums for the most recent masks, so that a read visits the slots of changed buckets only.
 #[derive(Default)]
@@ -62,6 +64,16 @@ impl MaskCache {
         sums.into_iter().for_each(|sum| sum.encode(&mut encoded));
         Ok(encoded)
     }
+}
+
+/// Returns the IDs under which the counters of `buckets` in `namespace` are stored.
+fn stored_bucket_ids(namespace: u16, buckets: Range<u64>) -> Range<u64> {
+    let stored = |id: u64| u64::from(namespace) * IDS_PER_NAMESPACE + id.min(IDS_PER_NAMESPACE);
+    stored(buckets.start)..stored(buckets.end)
+}
+
+fn bucket_id(stored: u64) -> BucketId {
+    BucketId::from_u64(stored % IDS_PER_NAMESPACE)
 }
 
 fn visit_slots(
@@ -113,17 +125,19 @@ fn take_snapshot(shared: &EngineState, buckets: Range<u64>) -> Option<(Tree, Del
 /// unknown.
 pub(in crate::engine) fn read_buckets(
     shared: &EngineState,
+    namespace: u16,
     buckets: Range<u64>,
     masks: &[SlotMask],
 ) -> Result<Option<Vec<DriveUsage>>, Error> {
+    let buckets = stored_bucket_ids(namespace, buckets);
     let Some((flushed, deltas, lag)) = take_snapshot(shared, buckets.clone()) else {
         return Ok(None);
     };
-    let mut sums = sum_flushed(shared, &flushed, buckets, masks)?;
+    let mut sums = sum_flushed(shared, &flushed, namespace, buckets, masks)?;
     for ((bucket, slot), delta) in deltas {
         for (mask, sums) in masks.iter().zip(&mut sums) {
             if bucket != ALL_BUCKETS && slot.is_some_and(|slot| mask.contains(slot)) {
-                add(sums, BucketId::from_u64(bucket), delta);
+                add(sums, bucket_id(bucket), delta);
             }
         }
     }
@@ -143,6 +157,7 @@ pub(in crate::engine) fn read_buckets(
 fn sum_flushed(
     shared: &EngineState,
     flushed: &Tree,
+    namespace: u16,
     buckets: Range<u64>,
     masks: &[SlotMask],
 ) -> Result<Vec<BTreeMap<BucketId, UsageCounters>>, Error> {
@@ -157,16 +172,21 @@ fn sum_flushed(
     )?;
     let mut occupied = SlotMask::default();
     if !masks.iter().all(SlotMask::is_all) {
-        visit_slots(flushed, ALL_BUCKETS, |slot, _| occupied.insert(slot))?;
+        visit_slots(flushed, ALL_BUCKETS, |slot, _| {
+            if slot.namespace() == namespace {
+                occupied.insert(slot);
+            }
+        })?;
     }
     if masks.iter().all(|mask| occupied.without(*mask).is_empty()) {
         let totals = totals
             .iter()
-            .map(|(id, total)| (BucketId::from_u64(*id), keys::parse_usage(total)));
+            .map(|(id, total)| (bucket_id(*id), keys::parse_usage(total)));
         return Ok(vec![totals.collect(); masks.len()]);
     }
     // No lock is held during I/O. A concurrent read finds the cache empty.
-    let mut cache = std::mem::take(&mut *shared.usage.mask_cache.lock());
+    let cache = shared.usage.mask_caches.lock().remove(&namespace);
+    let mut cache = cache.unwrap_or_default();
     if cache.masks != masks {
         cache.masks = masks.to_vec();
         cache.buckets.clear();
@@ -178,22 +198,24 @@ fn sum_flushed(
     for (bucket, total) in totals {
         let mut encoded = &cache.read(flushed, bucket, total)?[..];
         for sums in &mut sums {
-            add(
-                sums,
-                BucketId::from_u64(bucket),
-                UsageCounters::decode(&mut encoded),
-            );
+            add(sums, bucket_id(bucket), UsageCounters::decode(&mut encoded));
         }
     }
-    *shared.usage.mask_cache.lock() = cache;
+    let mut caches = shared.usage.mask_caches.lock();
+    if caches.len() >= MAX_CACHED_NAMESPACES {
+        caches.clear();
+    }
+    caches.insert(namespace, cache);
     Ok(sums)
 }
 
 /// Returns the bytes that the drive stores for each slot, or `None` while they are unknown.
 pub(in crate::engine) fn read_stored_bytes(
     shared: &EngineState,
+    namespace: u16,
 ) -> Result<Option<Vec<u64>>, Error> {
-    let Some((flushed, mut sums, _)) = take_snapshot(shared, 0..u64::MAX) else {
+    let buckets = stored_bucket_ids(namespace, 0..u64::MAX);
+    let Some((flushed, mut sums, _)) = take_snapshot(shared, buckets) else {
         return Ok(None);
     };
     visit_slots(&flushed, ALL_BUCKETS, |slot, value| {
@@ -204,7 +226,7 @@ pub(in crate::engine) fn read_stored_bytes(
         );
     })?;
     let slots = SlotMask::all().iter().map(|slot| {
-        let sum = sums.get(&(ALL_BUCKETS, Some(slot)));
+        let sum = sums.get(&(ALL_BUCKETS, Some(slot.in_namespace(namespace))));
         sum.map_or(0, |sum| clamp_to_zero(sum.bytes))
     });
     Ok(Some(slots.collect()))

@@ -89,7 +89,7 @@ impl Fixture {
         let mut next = commit("unused", self.history.len() as u64 + 1, 0);
         let mut record = Record::clone(&next.record);
         edit(&mut record.header);
-        next.fence.slot = slot_of(&key);
+        next.fence.slot = slot_of(&key.in_namespace(0)).in_namespace(key.namespace());
         next.record_key = Arc::new(key);
         next.record = Arc::new(record);
         self.history.push(next.clone());
@@ -117,12 +117,14 @@ impl Fixture {
     }
 
     fn usage_in(&self, masks: Vec<SlotMask>) -> Option<Vec<DriveUsage>> {
-        let usage = self.runtime.block_on(self.drive.usage(0..u64::MAX, masks));
+        let usage = self
+            .runtime
+            .block_on(self.drive.usage(0, 0..u64::MAX, masks));
         usage.unwrap()
     }
 
     fn stored_bytes(&self) -> Vec<u64> {
-        let bytes = self.runtime.block_on(self.drive.stored_bytes_by_slot());
+        let bytes = self.runtime.block_on(self.drive.stored_bytes_by_slot(0));
         bytes.unwrap().unwrap()
     }
 
@@ -507,7 +509,7 @@ fn read_returns_only_requested_buckets() {
         }
         let usage = fixture
             .runtime
-            .block_on(fixture.drive.usage(2..4, vec![SlotMask::all()]));
+            .block_on(fixture.drive.usage(0, 2..4, vec![SlotMask::all()]));
         let buckets = usage.unwrap().unwrap().remove(0).buckets.into_keys();
         assert_eq!(buckets.map(BucketId::as_u64).collect::<Vec<_>>(), [2, 3]);
     }
@@ -657,6 +659,39 @@ fn stored_bytes_include_shards_and_records_of_all_key_spaces() {
         assert!((200..600).contains(&overhead), "{overhead}");
         fixture.drive.flush();
     }
+}
+
+#[test]
+fn namespaces_are_counted_separately() {
+    let sizes = [(0, 1 << 20), (1, 2 << 20), (63, 3 << 20)];
+    let check = |Fixture { drive, runtime, .. }: &Fixture| {
+        for (namespace, size) in sizes {
+            for (masks, keys) in [(vec![SlotMask::all()], 3), (split_masks(), 1)] {
+                let usage = runtime.block_on(drive.usage(namespace, 0..u64::MAX, masks));
+                let buckets = usage.unwrap().unwrap().remove(0).buckets;
+                let bytes = buckets.iter().map(|(id, sum)| (id.as_u64(), sum.bytes));
+                assert_eq!(Vec::from_iter(bytes), [(1, keys * size)]);
+            }
+            let stored = runtime.block_on(drive.stored_bytes_by_slot(namespace));
+            let stored = stored.unwrap().unwrap()[slot_of(&object(1, 0)).index()];
+            assert!((size / 2..size / 2 + 600).contains(&stored), "{stored}");
+        }
+    };
+    let mut fixture = Fixture::new();
+    for (namespace, size) in sizes {
+        for key in (0..3).map(|name| object(1, name).in_namespace(namespace)) {
+            fixture.commit(key, |header| header.size = size);
+        }
+    }
+    check(&fixture);
+    fixture = fixture.restart();
+    check(&fixture);
+    fixture.falsify((1 << 56 | 1, None));
+    fixture.commit(object(1, 0).in_namespace(2), |_| {});
+    fixture.drive.flush();
+    fixture.drive.request_verification();
+    fixture.finish_full_count();
+    check(&fixture);
 }
 
 #[test]

@@ -340,8 +340,9 @@ fn decode_any(bytes: &[u8]) {
 
 proptest! {
     #[test]
-    fn messages_round_trip(op in arb_op(), set in 1..9usize, response in arb_result()) {
-        let request = ForwardedRequest::KeyOp { set, record_key: record_key("a/b"), op };
+    fn messages_round_trip(op in arb_op(), namespace in 0..9u16, response in arb_result()) {
+        let (may_relocate, record_key) = (namespace > 4, record_key("a/b"));
+        let request = ForwardedRequest::KeyOp { namespace, may_relocate, record_key, op };
         prop_assert_eq!(parse_request(request_bytes(&request)), Some(request));
         prop_assert_eq!(parse_response(response_bytes(&response)), Some(response));
     }
@@ -354,7 +355,8 @@ proptest! {
         bit in 0..8u8,
         garbage in vec(any::<u8>(), 0..200),
     ) {
-        let request = ForwardedRequest::KeyOp { set: 1, record_key: record_key("k"), op };
+        let record_key = record_key("k");
+        let request = ForwardedRequest::KeyOp { namespace: 1, may_relocate: true, record_key, op };
         let request = request_bytes(&request);
         let response = response_bytes(&response);
         prop_assert!(parse_request(request.slice(..at.index(request.len()))).is_none());

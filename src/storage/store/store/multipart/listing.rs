@@ -16,7 +16,7 @@ use crate::multipart::Upload;
 use crate::record::location::UploadLocation;
 use crate::record::metadata::{MetadataDecodeError, ObjectMetadata};
 use crate::set::ErasureSet;
-use crate::set::pool::PoolPart;
+use crate::set::namespace::Partition;
 use crate::store::multipart::Multipart;
 
 /// How many records are read, or uploads aborted, concurrently.
@@ -93,9 +93,9 @@ impl<'a> Multipart<'a> {
     /// [`Error::Unavailable`] if any set lacks a read quorum.
     pub fn list(self, request: &'a UploadsRequest) -> BoxFuture<'a, Result<UploadsPage, Error>> {
         Box::pin(async move {
-            let found = self
-                .store
-                .list_across_pools(|parts| async move { self.scan_uploads(&parts, request).await });
+            let found = self.store.list_across_namespaces(|parts| async move {
+                self.scan_uploads(&parts, request).await
+            });
             let mut found = found.await?;
             let truncated = found.len() > request.max_entries;
             found.truncate(request.max_entries);
@@ -111,7 +111,7 @@ impl<'a> Multipart<'a> {
     /// Returns a page of the open uploads in `parts`, without reading their metadata.
     pub(crate) async fn list_headers(
         self,
-        parts: &[PoolPart],
+        parts: &[Partition],
         request: &UploadsRequest,
     ) -> Result<Vec<(UploadLocation, RecordHeader)>, Error> {
         let entries = self.scan_uploads(parts, request).await?.into_iter();
@@ -123,11 +123,11 @@ impl<'a> Multipart<'a> {
     /// Returns the sorted entries of a page, plus one more to detect truncation.
     async fn scan_uploads(
         self,
-        parts: &[PoolPart],
+        parts: &[Partition],
         request: &UploadsRequest,
     ) -> Result<Vec<ScannedEntry>, Error> {
         let limit = request.max_entries + 1;
-        let listed_slots = PoolPart::count_slots(parts);
+        let listed_slots = Partition::count_slots(parts);
         let mut starts = Vec::new();
         for part in parts {
             starts.push(async move {
@@ -168,7 +168,7 @@ impl<'a> Multipart<'a> {
         while let Some((upload_loc, header)) = self.next_upload(scan).await? {
             let Some(prefix) = common_prefix(request, upload_loc.key.as_str()) else {
                 let key = upload_loc.key.as_str().to_owned();
-                let set = scan.part.pool.set(upload_loc.upload.slot);
+                let set = scan.part.namespace.set(upload_loc.upload.slot);
                 return Ok(Some((key, Some((header, upload_loc, set)))));
             };
             let start = prefix_end(RecordKey::prefix(request.bucket, KeySpace::Uploads, prefix));
@@ -193,7 +193,7 @@ impl<'a> Multipart<'a> {
                 ListDecision::Include(header) => Some(header),
                 ListDecision::Omit => None,
                 ListDecision::Undecided => {
-                    let set = scan.part.pool.set(upload_loc.upload.slot);
+                    let set = scan.part.namespace.set(upload_loc.upload.slot);
                     set.listed_current(&upload_loc.upload).await?
                 }
             };
@@ -263,7 +263,7 @@ impl<'a> Multipart<'a> {
     /// Processes the bucket's uploads from the index key `position`.
     async fn abort_page(
         self,
-        part: &PoolPart,
+        part: &Partition,
         bucket: BucketId,
         position: &[u8],
         before: Timestamp,
@@ -289,7 +289,7 @@ impl<'a> Multipart<'a> {
             page.scanned += 1;
             if header.modified < before
                 && !part
-                    .pool
+                    .namespace
                     .set(upload_loc.upload.slot)
                     .has_abort_rule(&upload_loc, &header)
             {
@@ -297,7 +297,7 @@ impl<'a> Multipart<'a> {
             }
         }
         let aborts = stream::iter(expired).map(|upload_loc| async move {
-            let set = part.pool.set(upload_loc.upload.slot);
+            let set = part.namespace.set(upload_loc.upload.slot);
             self.abort_upload_in(&set, &upload_loc, now).await
         });
         let mut aborts = aborts.buffer_unordered(CONCURRENCY);
@@ -387,7 +387,7 @@ async fn load_entry(scanned: ScannedEntry) -> Result<ListedUpload, Error> {
 }
 
 /// Returns the lowest bucket ID, from the index key `from`, that has records in the set.
-async fn next_bucket(part: &PoolPart, from: &[u8]) -> Result<Option<BucketId>, Error> {
+async fn next_bucket(part: &Partition, from: &[u8]) -> Result<Option<BucketId>, Error> {
     let scan = Scan {
         start: from.to_vec(),
         prefix: Vec::new(),

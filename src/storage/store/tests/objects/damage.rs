@@ -6,19 +6,20 @@ use std::time::Duration;
 use drive::{Discard, Drive, Fault, Fence, MemoryDrive};
 use store::{
     Cause, DamageKind, DamagedVersion, Error, EtagPattern, HealDepth, Preconditions, PutParams,
-    Resolution, SlotPool, Store, StoreServices, UploadsRequest, Versioning, VersionsRequest,
+    Resolution, Store, UploadsRequest, Versioning, VersionsRequest,
 };
-use types::{ByteRange, Epoch, Geometry, Timestamp, VersionId};
+use types::{ByteRange, Epoch, Timestamp, VersionId};
 
 use crate::fixture::{
-    Fixture, bucket, content, delete, delete_version, deployment, find, flip_bit, get, get_version,
-    grant, headers, key, list_keys, list_request, put, put_params, quiesce, read_range, record_id,
+    Fixture, bucket, content, delete, delete_version, find, flip_bit, get, get_version, grant,
+    headers, key, list_keys, list_request, put, put_params, quiesce, read_range, record_id,
     record_key, slot_of, try_put,
 };
 use crate::lost::{replace, scan_after_restart};
 use crate::relocation::run_pass;
 use crate::upload_crashes::crashing_store;
 use crate::uploads::{abort, complete, create, part, parts};
+use crate::width::{Stage, TwoWidths};
 
 /// An inline object and one with shard files.
 const SIZES: [usize; 2] = [100, 130 << 10];
@@ -39,14 +40,10 @@ async fn write(store: &Store, versioning: Versioning, bytes: &[u8]) -> VersionId
 }
 
 fn reduce_parity(store: &Store) {
-    let standard = Geometry::new(6, 2).unwrap();
-    store.set_classes(
-        0,
-        placement::StorageClasses {
-            standard,
-            reduced: standard,
-        },
-    );
+    store.set_parity(placement::ConfiguredParity {
+        standard: Some("EC:2".parse().unwrap()),
+        reduced: None,
+    });
 }
 
 /// Overwrites 4+4 content (seed 1) with 6+2 content (seed 2), and stops before that is marked
@@ -122,17 +119,10 @@ async fn version_count(store: &Store) -> usize {
     store.list_versions(&request).await.unwrap().entries.len()
 }
 
-/// Moves everything to a new pool, and returns a store that uses only that pool.
-async fn decommission(old: &Fixture) -> Store {
-    let sets = vec![old.set_config(0), Fixture::new(2, 1).set_config(1)];
-    let store = Store::new(deployment(), sets, StoreServices::fixture());
-    store.set_slot_pools(
-        &[SlotPool {
-            pool: 1,
-            relocating_from: Some(0),
-        }; 1024],
-    );
-    grant(&store, 10);
+/// Changes the width, and returns a store that uses only the new rows.
+async fn change_width(old: &Fixture) -> Store {
+    let widths = TwoWidths::from_old(old, 2, 1);
+    let store = widths.store(10, Stage::Relocating);
     for _ in 0..2 {
         assert_eq!(
             run_pass(store.relocator()).await.remaining,
@@ -145,14 +135,9 @@ async fn decommission(old: &Fixture) -> Store {
     quiesce().await;
     grant(&store, 11);
     assert_eq!(run_pass(store.relocator()).await.finished_slots.len(), 1024);
-    store.set_slot_pools(
-        &[SlotPool {
-            pool: 1,
-            relocating_from: None,
-        }; 1024],
-    );
+    widths.apply(&store, Stage::New);
     grant(&store, 12);
-    disconnect(&old.drives);
+    widths.purge_old(&store, 12).await;
     assert_eq!(
         crate::heal_scan::run_scan(&store, HealDepth::Records)
             .await
@@ -347,11 +332,11 @@ async fn the_previous_version_survives_the_replacement_of_every_drive() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_lost_version_moves_to_another_pool_with_the_previous_version() {
+async fn a_lost_version_moves_to_another_width_with_the_previous_version() {
     for (mode, size) in cases() {
         let (fixture, _) = unmarked_overwrite(mode, size).await;
         rebuild(&fixture, &fixture.drives[..3], 2).await;
-        let store = decommission(&fixture).await;
+        let store = change_width(&fixture).await;
         assert_eq!(get(&store, "k").await, Err(Error::Damaged));
         revert(&store, damage(&store).await).await.unwrap();
         assert!(get(&store, "k").await == Ok(content(size, 1)));
@@ -359,7 +344,7 @@ async fn a_lost_version_moves_to_another_pool_with_the_previous_version() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn readable_parts_of_a_lost_version_move_to_another_pool() {
+async fn readable_parts_of_a_lost_version_move_to_another_width() {
     let fixture = Fixture::new(4, 4);
     let store = fixture.store(1);
     let id = create(&store, "k").await.unwrap();
@@ -371,7 +356,7 @@ async fn readable_parts_of_a_lost_version_move_to_another_pool() {
         .unwrap();
     quiesce().await;
     rebuild(&fixture, &fixture.drives[..3], 2).await;
-    let store = decommission(&fixture).await;
+    let store = change_width(&fixture).await;
     assert_eq!(get(&store, "k").await, Err(Error::Damaged));
     let found = find(&store, "k").await.unwrap();
     assert_eq!(
@@ -415,7 +400,7 @@ async fn a_version_whose_only_record_is_damaged_is_rebuilt_moved_and_deleted() {
             _ => rebuild(&fixture, &fixture.drives[1..], 2).await,
         };
         if is_moved {
-            store = Arc::new(decommission(&fixture).await);
+            store = Arc::new(change_width(&fixture).await);
         }
         assert_eq!(get(&store, "k").await, Err(Error::Damaged));
         assert_eq!(list_keys(&store).await, ["k"]);

@@ -239,7 +239,11 @@ impl Drive for DriveLink {
         let delay = self.delay();
         let dead = Arc::clone(&self.dead);
         let held = self.schedule.as_ref().map(|(schedule, sender)| {
-            let hold = schedule.delivery(*sender, &commit.record_key, bay.identity.drive_index);
+            let hold = schedule.delivery(
+                *sender,
+                &commit.record_key,
+                bay.identity.number.try_into().unwrap(),
+            );
             (Arc::clone(schedule), hold)
         });
         // Spawned so that delivery continues if the caller stops waiting.

@@ -167,7 +167,7 @@ impl Scenario {
         self.schedule.advance_to(Phase::Attached);
         sleep(random_delay(rng, 5)).await;
         if self.mutant != Some(Mutant::NoMembershipIndex) {
-            leaseholder.store.admit_drive(0, 0, Epoch::new(0, index));
+            leaseholder.store.admit_drive(0, Epoch::new(0, index));
         }
         sleep(random_delay(rng, 20)).await;
         if !next_random(rng).is_multiple_of(4) {
@@ -206,7 +206,6 @@ impl Scenario {
     /// Runs one round of the rebuild. Returns whether that finished it.
     async fn rebuild(&self, leaseholder: &Process) -> bool {
         let drive = VerifiedDrive {
-            pool: 0,
             drive: u16::from(self.schedule.replaced_drive),
             membership_epoch: Epoch::new(0, self.cluster_state.lock().membership),
         };

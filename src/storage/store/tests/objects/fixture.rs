@@ -5,12 +5,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drive::{
-    Drive, Fault, Identity, InlineFrames, MemoryDrive, RecordKey, RecordsRequest, VersionSelector,
+    Drive, Fault, Identity, InlineFrames, MemoryDrive, Namespaced, RecordKey, RecordsRequest,
+    VersionSelector,
 };
 use futures_util::StreamExt;
+use layout::Layout;
+use placement::ConfiguredParity;
 use store::{
     Body, DeleteOutput, DeleteParams, Error, EtagPattern, ForwardTransport, ListPage, ListRequest,
-    ObjectMetadata, Preconditions, PutOutput, PutParams, SetConfig, Store, StoreServices,
+    ObjectMetadata, Preconditions, PutOutput, PutParams, Store, StoreConfig, StoreServices,
     StoredVersion, Versioning, WriteError,
 };
 use types::{
@@ -22,14 +25,12 @@ pub(crate) fn deployment() -> DeploymentId {
     DeploymentId::from_bytes([7; 16])
 }
 
-/// Returns the identity of a drive whose ID is derived from `number`.
-pub(crate) fn drive_identity(drive_index: u8, number: u8) -> Identity {
+/// Returns the identity of the drive with this number, whose ID is derived from `id`.
+pub(crate) fn drive_identity(number: u8, id: u8) -> Identity {
     Identity {
         deployment: deployment(),
-        drive: DriveId::from_bytes([number; 16]),
-        pool: 0,
-        set: 0,
-        drive_index,
+        drive: DriveId::from_bytes([id; 16]),
+        number: number.into(),
     }
 }
 
@@ -127,7 +128,41 @@ impl Body for ChunkedBody {
     }
 }
 
-/// The in-memory drives of one erasure set. Each store created on them simulates a process.
+/// An owned [`StoreConfig`].
+pub(crate) struct Config {
+    pub(crate) deployment: DeploymentId,
+    pub(crate) drives: Vec<Arc<dyn Drive>>,
+    pub(crate) layout: Layout,
+    pub(crate) membership: Epoch,
+}
+
+impl Config {
+    /// Returns the configuration of a single node whose rows have this geometry.
+    pub(crate) fn new(geometry: Geometry, drives: Vec<Arc<dyn Drive>>) -> Self {
+        let [width, parity] =
+            [geometry.drives(), geometry.parity()].map(|count| count.try_into().unwrap());
+        Self {
+            deployment: deployment(),
+            layout: Layout::new(width, parity, vec![0; drives.len()]),
+            drives,
+            membership: Epoch::default(),
+        }
+    }
+
+    /// Starts a store that holds no slot.
+    pub(crate) fn start(self, services: StoreServices) -> Store {
+        let config = StoreConfig {
+            deployment: self.deployment,
+            drives: self.drives,
+            layout: &self.layout,
+            parity: ConfiguredParity::default(),
+            membership: self.membership,
+        };
+        Store::new(config, services)
+    }
+}
+
+/// In-memory drives, usually of one row. Each store created on them simulates a process.
 pub(crate) struct Fixture {
     pub(crate) drives: Vec<MemoryDrive>,
     pub(crate) geometry: Geometry,
@@ -137,14 +172,15 @@ pub(crate) struct Fixture {
 
 impl Fixture {
     pub(crate) fn new(data: u8, parity: u8) -> Self {
-        let drive = |drive_index| {
-            MemoryDrive::new(
-                drive_identity(drive_index, drive_index),
-                u64::from(drive_index) + 1,
-            )
-        };
+        Self::with_rows(1, data, parity)
+    }
+
+    /// Returns the drives of several disjoint rows.
+    pub(crate) fn with_rows(rows: u8, data: u8, parity: u8) -> Self {
+        let drive =
+            |number| MemoryDrive::new(drive_identity(number, number), u64::from(number) + 1);
         Self {
-            drives: (0..data + parity).map(drive).collect(),
+            drives: (0..rows * (data + parity)).map(drive).collect(),
             geometry: Geometry::new(data, parity).unwrap(),
             nodes: Vec::new(),
         }
@@ -164,23 +200,16 @@ impl Fixture {
 
     /// Starts a store that holds no slot.
     pub(crate) fn store_without_leases(&self, services: StoreServices) -> Arc<Store> {
-        Arc::new(Store::new(deployment(), vec![self.set_config(0)], services))
+        Arc::new(self.config().start(services))
     }
 
-    /// Returns the configuration of this set as a member of `pool`.
-    pub(crate) fn set_config(&self, pool: u16) -> SetConfig {
-        let drives = self.drives.iter().cloned();
-        SetConfig {
-            deployment: deployment(),
-            pool,
-            drives: drives
-                .map(|drive| Arc::new(drive) as Arc<dyn Drive>)
-                .collect(),
-            nodes: self.nodes.clone(),
-            standard: self.geometry,
-            reduced: self.geometry,
-            membership: Epoch::default(),
+    pub(crate) fn config(&self) -> Config {
+        let drives = self.drives.iter().map(|drive| Arc::new(drive.clone()) as _);
+        let mut config = Config::new(self.geometry, drives.collect());
+        for (entry, node) in config.layout.drives.iter_mut().zip(&self.nodes) {
+            entry.node = node.as_u64();
         }
+        config
     }
 
     pub(crate) fn crash(&self) {
@@ -340,6 +369,16 @@ pub(crate) fn slot_of(name: &str) -> Slot {
 
 /// Returns the record headers of a key on one drive.
 pub(crate) async fn headers(drive: &MemoryDrive, name: &str) -> Vec<RecordHeader> {
+    headers_in(drive, 0, name).await
+}
+
+/// Like [`headers`], for any namespace.
+pub(crate) async fn headers_in(
+    drive: &MemoryDrive,
+    namespace: u16,
+    name: &str,
+) -> Vec<RecordHeader> {
+    let drive = Namespaced::new(Arc::new(drive.clone()), namespace);
     let request = RecordsRequest {
         raise_fence: None,
         slot: slot_of(name),
@@ -374,12 +413,12 @@ pub(crate) async fn record_id(
 
 /// Takes a drive offline that is not in `excluded`, and returns it.
 pub(crate) fn fail_other_drive<'r>(
-    fixture: &'r Fixture,
+    drives: &'r [MemoryDrive],
     excluded: &[&MemoryDrive],
 ) -> &'r MemoryDrive {
     let is_other =
         |drive: &&MemoryDrive| !excluded.iter().any(|other| std::ptr::eq(*other, *drive));
-    let other = fixture.drives.iter().find(is_other).unwrap();
+    let other = drives.iter().find(is_other).unwrap();
     other.inject_fault(Fault::Offline);
     other
 }

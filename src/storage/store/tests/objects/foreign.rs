@@ -5,8 +5,7 @@ use std::sync::Arc;
 use drive::{Commit, Drive, Fault, Fence, Record};
 use store::{
     DeleteParams, Error, ForeignMetadata, ForeignRemoval, ForeignVersion, ListedVersion,
-    ObjectMetadata, Preconditions, PutParams, SetConfig, Store, StoreServices, Versioning,
-    VersionsRequest,
+    ObjectMetadata, Preconditions, PutParams, Store, StoreServices, Versioning, VersionsRequest,
 };
 use types::{
     ChangeTimes, DefaultRetention, DeploymentId, Etag, ForeignOrigin, NanoTimestamp, ObjectLock,
@@ -14,8 +13,8 @@ use types::{
 };
 
 use crate::fixture::{
-    Fixture, bucket, delete_version, find, get, get_version, grant, headers, key, list_request,
-    put, put_params, quiesce, record_key, slot_of, try_put,
+    Config, Fixture, bucket, delete_version, find, get, get_version, grant, headers, key,
+    list_request, put, put_params, quiesce, record_key, slot_of, try_put,
 };
 use crate::heal_scan::run_scan;
 use crate::object_lock::{Cluster, day};
@@ -241,11 +240,11 @@ async fn deployments_issue_different_ids_and_accept_their_own_back() {
     let other = Fixture::new(2, 2);
     let store = start(&fixture);
     let deployment = DeploymentId::from_bytes([8; 16]);
-    let sets = vec![SetConfig {
+    let other = Config {
         deployment,
-        ..other.set_config(0)
-    }];
-    let other = Store::new(deployment, sets, StoreServices::fixture());
+        ..other.config()
+    }
+    .start(StoreServices::fixture());
     grant(&other, 1);
     let params = PutParams {
         versioning: Versioning::Enabled,

@@ -6,16 +6,17 @@ use std::sync::Arc;
 use bytes::Bytes;
 use drive::FormatLevel;
 use store::{
-    Body, BucketStateSource, Cause, Error, HealDepth, ObjectMetadata, SlotPool, Store,
-    StoreServices, Versioning, WriteError,
+    Body, BucketStateSource, Cause, Error, HealDepth, ObjectMetadata, StoreServices, Versioning,
+    WriteError,
 };
 use types::{BucketId, Epoch, ObjectLockConfig};
 
 use crate::fixture::{
-    Fixture, bucket, content, delete, delete_version, deployment, get, grant, headers, key,
+    Fixture, bucket, content, delete, delete_version, get, grant, headers, headers_in, key,
     list_keys, put_params, quiesce,
 };
 use crate::relocation::run_pass;
+use crate::width::{Stage, TwoWidths};
 
 struct ClusterAt(FormatLevel);
 
@@ -81,15 +82,13 @@ async fn too_new_version_is_listed_but_not_served_changed_or_reported_lost() {
     let too_new = Some(Error::Unavailable(Cause::RecordTooNew));
     for size in [99, 200 << 10] {
         let fixture = Fixture::new(2, 2);
-        let other_pool = Fixture::new(2, 1);
+        let widths = TwoWidths::from_old(&fixture, 2, 1);
         let key = key("k");
         put_newer(&fixture, FormatLevel(u8::MAX), size)
             .await
             .unwrap();
         let before = headers(&fixture.drives[0], "k").await;
-        let sets = vec![fixture.set_config(0), other_pool.set_config(1)];
-        let store = Store::new(deployment(), sets, StoreServices::fixture());
-        grant(&store, 2);
+        let store = widths.store(2, Stage::Old);
         assert_eq!(get(&store, "k").await.err(), too_new);
         let tagged = store.set_tags(bucket(), &key, None, Vec::new(), None).await;
         assert_eq!(tagged.err(), too_new);
@@ -99,17 +98,11 @@ async fn too_new_version_is_listed_but_not_served_changed_or_reported_lost() {
         let healed = store.healer().heal(bucket(), &key, HealDepth::Shards).await;
         assert_eq!(healed.err(), too_new);
 
-        store.set_slot_pools(&vec![
-            SlotPool {
-                pool: 1,
-                relocating_from: Some(0)
-            };
-            1024
-        ]);
+        widths.apply(&store, Stage::Relocating);
         grant(&store, 3);
         assert_eq!(run_pass(store.relocator()).await.moved, 0);
         assert_eq!(list_keys(&store).await, ["k"]);
         assert_eq!(headers(&fixture.drives[0], "k").await, before);
-        assert_eq!(headers(&other_pool.drives[0], "k").await, []);
+        assert_eq!(headers_in(&widths.new.drives[0], 1, "k").await, []);
     }
 }

@@ -8,8 +8,8 @@ use store::{Error, HealDepth, ScanStats, Store, StoreServices, Versioning};
 use types::Epoch;
 
 use crate::fixture::{
-    Fixture, content, delete, delete_version, deployment, find, flip_bit, get, grant, headers,
-    list_keys, put, put_if_absent, put_params, quiesce, record_id, record_key, try_put,
+    Fixture, content, delete, delete_version, find, flip_bit, get, grant, headers, list_keys, put,
+    put_if_absent, put_params, quiesce, record_id, record_key, try_put,
 };
 use crate::lease_change::HookedDrive;
 use crate::upload_crashes::crashing_store;
@@ -145,10 +145,10 @@ pub(crate) async fn verified_drives(store: &Store) -> Vec<usize> {
 #[tokio::test(start_paused = true)]
 async fn rebuild_finishes_a_busy_key_although_a_drive_is_slow() {
     let fixture = Fixture::new(2, 2);
-    let mut set = fixture.set_config(0);
+    let mut set = fixture.config();
     let delay = Duration::from_millis(1_200);
     set.drives[3] = Arc::new(HookedDrive::with_read_delay(&fixture.drives[3], delay));
-    let store = Store::new(deployment(), vec![set], StoreServices::fixture());
+    let store = set.start(StoreServices::fixture());
     grant(&store, 1);
     let mut params = put_params(1);
     params.versioning = Versioning::Enabled;
@@ -202,7 +202,7 @@ async fn acknowledgement_from_before_admission_does_not_count() {
         fixture.drives[0].wipe();
         fixture.drives[0].inject_fault(Fault::Rebuilding);
         if admitted {
-            store.admit_drive(0, 0, Epoch::new(0, 2));
+            store.admit_drive(0, Epoch::new(0, 2));
         }
         assert!(verified_drives(&store).await.contains(&0), "rebuilt");
         fixture.drives[0].clear_fault(Fault::Rebuilding);

@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use drive::{Commit, Drive, Fence, LocalDrive, Options, RebuildState, Record, WatermarkUpdate};
 use futures_util::future::try_join_all;
-use store::{PutParams, SetConfig, Store, StoreServices, Versioning, VersionsRequest};
+use store::{PutParams, Store, StoreServices, Versioning, VersionsRequest};
 use types::{Epoch, Geometry, RecordHeader, SequenceNumber, Slot, VersionId};
 
 use crate::fixture::{
-    Fixture, bucket, content, delete_version, deployment, drive_identity, find, get_version, grant,
+    Config, bucket, content, delete_version, deployment, drive_identity, find, get_version, grant,
     key, list_request, put, put_params, record_key, try_put,
 };
 
@@ -63,16 +63,15 @@ impl Deployment {
         self.epoch += 1;
         for number in 0..self.drive_count {
             let path = self.dir.join(number.to_string());
-            let identity = drive_identity(number % 2, number + 1);
+            let identity = drive_identity(number, number + 1);
             let mut options = Options::new(drive::Secret::new(&[7; 32]));
             options.initial_state = RebuildState::InSync;
             options.limits.read_timeout *= 10;
             options.limits.write_timeout *= 10;
             options.limits.stall_timeout *= 10;
             if self.epoch == 1 {
-                let geometry = Geometry::new(1, 1).unwrap();
                 std::fs::create_dir_all(&path).unwrap();
-                drive::format(&path, &identity, geometry, &options.secret, None).unwrap();
+                drive::format(&path, &identity, false, &options.secret, None).unwrap();
             }
             let drive = LocalDrive::open(&path, &identity, &options).unwrap();
             let floor = |slot| (Slot::new(slot), Epoch::new(0, self.epoch));
@@ -87,18 +86,13 @@ impl Deployment {
         while visited.replace(self.blocks_visited()) != visited {
             tokio::time::sleep(Duration::from_secs(1)).await;
         }
-        let configs = self.drives.chunks(2).map(|set| SetConfig {
-            drives: set
-                .iter()
-                .map(|drive| Arc::clone(drive) as Arc<dyn Drive>)
-                .collect(),
-            ..Fixture::new(1, 1).set_config(0)
-        });
+        let drives = self.drives.iter().map(|drive| Arc::clone(drive) as _);
+        let config = Config::new(Geometry::new(1, 1).unwrap(), drives.collect());
         let services = StoreServices {
             history_window_len: store::HISTORY_WINDOW_LEN,
             ..StoreServices::fixture()
         };
-        let store = Store::new(deployment(), configs.collect(), services);
+        let store = config.start(services);
         grant(&store, self.epoch);
         store
     }

@@ -13,13 +13,11 @@ use drive::{
     WatermarkUpdate,
 };
 use parking_lot::Mutex;
-use store::{
-    DeleteParams, Error, EtagPattern, Preconditions, SetConfig, Store, StoreServices, Versioning,
-};
-use types::{DataId, Epoch};
+use store::{DeleteParams, Error, EtagPattern, Preconditions, Store, StoreServices, Versioning};
+use types::DataId;
 
 use crate::fixture::{
-    Fixture, bucket, content, deployment, get, grant, key, put, put_if_absent, put_params, quiesce,
+    Config, Fixture, bucket, content, get, grant, key, put, put_if_absent, put_params, quiesce,
     try_put,
 };
 use crate::heal_scan::verified_drives;
@@ -40,9 +38,9 @@ type HookSlot = Arc<Mutex<Option<(After, Hook)>>>;
 pub(crate) struct HookedDrive {
     drive: MemoryDrive,
     hook: HookSlot,
-    /// The delay before a scan reaches the drive.
+    /// The delay before a scan of namespace 0 reaches the drive.
     scan_delay: Option<Duration>,
-    /// The delay before a read of records reaches the drive.
+    /// The delay before a read of records in namespace 0 reaches the drive.
     read_delay: Option<Duration>,
 }
 
@@ -98,7 +96,7 @@ impl Drive for HookedDrive {
         self.drive.commit(commit)
     }
     fn read_records(&self, request: RecordsRequest) -> DriveFuture<DriveRecords> {
-        let Some(delay) = self.read_delay else {
+        let Some(delay) = self.read_delay.filter(|_| request.slot.namespace() == 0) else {
             return self.intercept(After::Read, self.drive.read_records(request));
         };
         let drive = self.drive.clone();
@@ -108,7 +106,7 @@ impl Drive for HookedDrive {
         })
     }
     fn scan(&self, scan: Scan) -> DriveFuture<ScanPage> {
-        let Some(delay) = self.scan_delay else {
+        let Some(delay) = self.scan_delay.filter(|_| scan.prefix.starts_with(&[0])) else {
             return self.intercept(After::Scan, self.drive.scan(scan));
         };
         let drive = self.drive.clone();
@@ -156,16 +154,11 @@ impl Case {
         let hook = HookSlot::default();
         let hooked =
             |drive: &MemoryDrive| Arc::new(HookedDrive::new(drive, &hook)) as Arc<dyn Drive>;
-        let config = SetConfig {
-            deployment: deployment(),
-            pool: 0,
-            drives: fixture.drives.iter().map(hooked).collect(),
-            nodes: Vec::new(),
-            standard: fixture.geometry,
-            reduced: fixture.geometry,
-            membership: Epoch::default(),
-        };
-        let store = Store::new(deployment(), vec![config], StoreServices::fixture());
+        let config = Config::new(
+            fixture.geometry,
+            fixture.drives.iter().map(hooked).collect(),
+        );
+        let store = config.start(StoreServices::fixture());
         grant(&store, 1);
         Self {
             store: Arc::new(store),
@@ -302,20 +295,9 @@ async fn response_from_rebuilding_drive_does_not_count_after_rebuild_ends() {
     fixture.drives[0].wipe();
     fixture.drives[0].inject_fault(Fault::Rebuilding);
     let hooked = HookedDrive::new(&fixture.drives[0], &hook);
-    let others = fixture.drives[1..].iter().cloned();
-    let others = others.map(|drive| Arc::new(drive) as Arc<dyn Drive>);
-    let config = SetConfig {
-        deployment: deployment(),
-        pool: 0,
-        drives: std::iter::once(Arc::new(hooked) as _)
-            .chain(others)
-            .collect(),
-        nodes: Vec::new(),
-        standard: fixture.geometry,
-        reduced: fixture.geometry,
-        membership: Epoch::default(),
-    };
-    let reader = Store::new(deployment(), vec![config], StoreServices::fixture());
+    let mut config = fixture.config();
+    config.drives[0] = Arc::new(hooked);
+    let reader = config.start(StoreServices::fixture());
     let drives = fixture.drives.clone();
     let only_last = move || {
         drives[3].clear_fault(Fault::Offline);

@@ -1,18 +1,17 @@
 //! Checks object listings against a sorted map.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use drive::{Fault, MemoryDrive};
 use proptest::prelude::{ProptestConfig, Strategy, any, proptest};
 use proptest::{collection, option, prop_oneof, sample};
 use quorum::ProtocolRule;
-use store::{ListItem, ListRequest, SlotPool, Store, StoreServices};
+use store::{ListItem, ListRequest, Store, StoreServices};
 use tokio::time::sleep;
 
-use crate::fixture::{
-    Fixture, delete, deployment, grant, in_paused_time, list_request, put, quiesce,
-};
+use crate::fixture::{Fixture, delete, grant, in_paused_time, list_request, put, quiesce};
 
 type Model = BTreeMap<String, u64>;
 
@@ -112,22 +111,14 @@ fn requests() -> impl Strategy<Value = ListRequest> {
         })
 }
 
-/// Starts a store with one set for each of the pool numbers, and returns it with all drives.
-pub(crate) fn store_with_sets(pools: &[u16]) -> (Store, Vec<MemoryDrive>) {
-    let mut configs = Vec::new();
-    let mut drives = Vec::new();
-    for pool in pools {
-        let fixture = Fixture::new(2, 2);
-        configs.push(fixture.set_config(*pool));
-        drives.extend(fixture.drives);
-    }
-    let store = Store::new(deployment(), configs, StoreServices::fixture());
-    grant(&store, 1);
-    (store, drives)
+/// Starts a store with disjoint sets, and returns it with all drives.
+pub(crate) fn store_with_sets(sets: u8) -> (Arc<Store>, Vec<MemoryDrive>) {
+    let fixture = Fixture::with_rows(sets, 2, 2);
+    (fixture.store(1), fixture.drives)
 }
 
 async fn run_case(sets: usize, steps: Vec<Step>, requests: Vec<ListRequest>) {
-    let (store, drives) = store_with_sets(&vec![0; sets]);
+    let (store, drives) = store_with_sets(sets.try_into().unwrap());
     let mut model = Model::new();
     for step in steps {
         match step {
@@ -287,14 +278,15 @@ async fn put_all(store: &Store, names: impl Iterator<Item = String>) -> Model {
 }
 
 #[tokio::test(start_paused = true)]
-async fn sets_of_unequal_pools_supply_their_share_of_a_page() {
-    let (store, drives) = store_with_sets(&[0, 0, 0, 0, 0, 0, 0, 1]);
-    let assign = |slot: u16| SlotPool {
-        pool: u16::from(slot.is_multiple_of(3)),
-        relocating_from: None,
-    };
-    let slot_pools: Vec<_> = (0..types::Slot::COUNT).map(assign).collect();
-    store.set_slot_pools(&slot_pools);
+async fn unequal_sets_supply_their_share_of_a_page() {
+    let fixture = Fixture::with_rows(8, 2, 2);
+    let mut config = fixture.config();
+    for (slot, row) in (0..).zip(&mut config.layout.rows) {
+        let set = if slot % 3 == 0 { 7 } else { slot % 7 };
+        row.drives = (set * 4..).take(4).collect();
+    }
+    let (store, drives) = (config.start(StoreServices::fixture()), fixture.drives);
+    grant(&store, 1);
     let model = put_all(&store, (0..2_000).map(|number| number.to_string())).await;
     let request = list_request("", Some("/"), 500);
     check(&store, &model, &request).await;
@@ -309,7 +301,7 @@ async fn sets_of_unequal_pools_supply_their_share_of_a_page() {
 
 #[tokio::test(start_paused = true)]
 async fn common_prefixes_on_all_sets_take_two_requests() {
-    let (store, drives) = store_with_sets(&[0; 8]);
+    let (store, drives) = store_with_sets(8);
     let names = (0..2_400).map(|number| format!("{}/{number}", number % 150));
     let model = put_all(&store, names).await;
     let request = list_request("", Some("/"), 100);
@@ -332,7 +324,7 @@ async fn common_prefixes_on_all_sets_take_two_requests() {
 #[tokio::test(start_paused = true)]
 async fn full_page_fetches_no_further_page() {
     for delimiter in [None, Some("/")] {
-        let (store, drives) = store_with_sets(&[0]);
+        let (store, drives) = store_with_sets(1);
         let model = put_all(&store, (0..30).map(|number| format!("{number}/k"))).await;
         check(&store, &model, &list_request("", delimiter, 10)).await;
         assert_eq!(

@@ -16,8 +16,8 @@ use types::{
 };
 
 use crate::fixture::{
-    Fixture, bucket, delete_version, deployment, find, get_version, grant, headers, key,
-    list_request, put, put_params, quiesce, record_key, slot_of, try_put,
+    Fixture, bucket, delete_version, find, get_version, grant, headers, key, list_request, put,
+    put_params, quiesce, record_key, slot_of, try_put,
 };
 use crate::heal_scan::{run_scan, verified_drives};
 use crate::lease_change::HookedDrive;
@@ -410,14 +410,14 @@ async fn lost_versions_name_their_predecessor_in_the_next_window() {
 async fn rebuild_finishes_a_busy_key_whose_reads_take_longer_than_heal_yields() {
     for (versions, window_len) in [(1, 1_000), (40, 16)] {
         let fixture = Fixture::new(2, 2);
-        let mut set = fixture.set_config(0);
+        let mut set = fixture.config();
         let delay = Duration::from_millis(3_000);
         set.drives[3] = Arc::new(HookedDrive::with_read_delay(&fixture.drives[3], delay));
         let services = StoreServices {
             history_window_len: window_len,
             ..StoreServices::fixture()
         };
-        let store = Store::new(deployment(), vec![set], services);
+        let store = set.start(services);
         grant(&store, 1);
         let ids = put_versions(&store, versions).await;
         fixture.drives[1].wipe();

@@ -47,7 +47,7 @@ async fn full_file_check_is_repeated_when_offline_drive_returns() {
     let fixture = Fixture::new(2, 2);
     let store = with_many_files(&fixture).await;
     remove_shard_files(&store, &fixture.drives[1..2], 128).await;
-    store.healer().request_full_file_check(0);
+    store.healer().request_full_file_check();
     fixture.drives[1].inject_fault(Fault::Offline);
     for examined in [300, 0] {
         assert_eq!(

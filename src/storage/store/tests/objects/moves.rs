@@ -1,4 +1,4 @@
-//! Moves of positions between the drives of a pool, driven step by step (commit rule 12).
+//! Moves of positions between drives, driven step by step (commit rule 12).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,15 +12,15 @@ use tokio::time::sleep;
 use types::{Epoch, Geometry, SlotMask};
 
 use crate::fixture::{
-    Fixture, content, delete, deployment, find, flip_bit, get, grant, headers, list_keys,
-    list_request, put, quiesce, record_id, slot_of,
+    Fixture, content, delete, find, flip_bit, get, grant, headers, list_keys, list_request, put,
+    quiesce, record_id, slot_of,
 };
 use crate::heal_scan::run_scan;
 use crate::uploads;
 
 const LARGE: usize = (2 << 20) + 5;
 
-/// A pool whose rows all start on the first drives. Position 0 can move to the last drive.
+/// A deployment whose rows all start on the first drives. Position 0 can move to the last drive.
 struct Cluster {
     fixture: Fixture,
     store: Arc<Store>,
@@ -34,7 +34,7 @@ impl Cluster {
         let width = data + parity;
         let mut fixture = Fixture::new(width + 1, 0);
         fixture.geometry = Geometry::new(data, parity).unwrap();
-        let mut layout = Layout::new(width, vec![1; width.into()]);
+        let mut layout = Layout::new(width, parity, vec![1; width.into()]);
         layout.drives.push(layout.drives[0].clone());
         let cluster = Self {
             store: fixture.store(1),
@@ -58,7 +58,7 @@ impl Cluster {
     }
 
     fn apply_to(&self, store: &Store) {
-        store.apply_layouts(&[(0, &self.layout, self.admissions())], || {});
+        store.apply_layout(&self.layout, &self.admissions(), || {});
     }
 
     fn source(&self) -> &MemoryDrive {
@@ -70,14 +70,21 @@ impl Cluster {
     }
 
     fn mover(&self) -> Mover {
-        self.store.mover(0).unwrap()
+        self.store.mover()
     }
 
     fn change(&mut self, change: LayoutChange) -> Epoch {
         self.index += 1;
         let (epoch, admissions) = (Epoch::new(0, self.index), &self.admissions());
         self.layout
-            .apply(&change, &Context { epoch, admissions })
+            .apply(
+                &change,
+                &Context {
+                    epoch,
+                    admissions,
+                    grants: &[],
+                },
+            )
             .unwrap();
         self.apply_to(&self.store);
         epoch
@@ -156,7 +163,7 @@ impl Cluster {
     async fn purge(&self) {
         let mut purge = self
             .mover()
-            .purge(0, self.slots, Epoch::new(0, self.index))
+            .purge(0, 0, self.slots, Epoch::new(0, self.index))
             .unwrap();
         while purge.step().await.unwrap() {}
     }
@@ -262,11 +269,11 @@ async fn requests_wait_for_the_switch_of_the_only_drive() {
 async fn node_with_an_outdated_row_gets_an_error_instead_of_no_such_key() {
     let mut cluster = Cluster::new(1, 0);
     put(&cluster.store, "a", b"data").await;
-    let mut config = cluster.fixture.set_config(0);
+    let mut config = cluster.fixture.config();
     config.drives = (0..2)
-        .filter_map(|drive| cluster.store.export_drive(0, drive))
+        .map(|drive| cluster.store.export_drive(drive))
         .collect();
-    let other = Store::new(deployment(), vec![config], StoreServices::fixture());
+    let other = config.start(StoreServices::fixture());
     cluster.apply_to(&other);
     let transfer = cluster.copy(&["a"]).await;
     cluster.switch(transfer).await;
@@ -294,10 +301,7 @@ async fn drives_reject_requests_under_a_restored_layout() {
     let transfer = cluster.copy(&["a"]).await;
     cluster.switch(transfer).await;
     cluster.purge().await;
-    restored
-        .mover(0)
-        .unwrap()
-        .require_revision(cluster.layout.revision);
+    restored.mover().require_revision(cluster.layout.revision);
     assert!(matches!(
         get(&restored, "a").await,
         Err(Error::Unavailable(_))

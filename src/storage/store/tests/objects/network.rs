@@ -142,7 +142,7 @@ impl ForwardTransport for NodeTransport {
         if let Some(membership) = *self.network.pending_admission.lock()
             && let Some(store) = self.network.store(self.node)
         {
-            store.admit_drive(0, 0, membership);
+            store.admit_drive(0, membership);
         }
         Box::pin(async { true })
     }

@@ -507,7 +507,10 @@ async fn lease_survives_when_drive_learns_of_admission_first() {
     let (leaseholder, other) = nodes.leaseholder_and_other("a");
     let admission = Epoch::new(0, 5);
     for drive in &nodes.fixture.drives {
-        other.fence_admitted_drive(drive, admission).await.unwrap();
+        other
+            .fence_admitted_drive(Arc::new(drive.clone()), admission)
+            .await
+            .unwrap();
     }
     nodes.network.set_pending_admission(admission);
     put(other, "a", b"1").await;

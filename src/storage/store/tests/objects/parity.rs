@@ -7,18 +7,20 @@ use drive::Fault;
 use futures_util::StreamExt;
 use store::{Cause, Error, HealDepth, ParityCandidate, ParityLimits, RetentionChange, Store};
 use tokio::time::sleep;
-use types::{ByteRange, Retention, RetentionMode, VersionId};
+use types::{ByteRange, Epoch, Retention, RetentionMode, VersionId};
 
 use crate::fixture::{
     Fixture, bucket, content, delete, find, flip_bit, get, get_version, headers, key, put, quiesce,
-    record_id,
+    record_id, slot_of,
 };
 use crate::foreign::{import, version};
 use crate::heal_scan::run_scan;
 use crate::nodes::Nodes;
 use crate::object_lock::{Cluster, day};
+use crate::relocation::run_pass;
 use crate::upload_crashes::crashing_store;
 use crate::uploads::{complete, create, part};
+use crate::width::{Stage, TwoWidths};
 
 /// The part sizes of an inline, a file and a multipart object.
 const SHAPES: [&[usize]; 3] = [&[5_000], &[200_000], &[150_000, 0, 7]];
@@ -380,4 +382,50 @@ async fn download_continues_with_the_new_shards() {
         received.extend(chunk.unwrap());
     }
     assert!(received == bytes);
+}
+
+/// Runs `work` with slow commits, and keeps renewing the lease of `k` whenever the store permits.
+async fn with_renewals<T>(fixture: &Fixture, store: &Store, work: impl Future<Output = T>) -> T {
+    let slot = slot_of("k");
+    let mut work = std::pin::pin!(work);
+    let mut epoch = 10;
+    loop {
+        fixture
+            .drives
+            .iter()
+            .for_each(|drive| drive.inject_fault(Fault::LateCommits));
+        let result = tokio::time::timeout(Duration::from_millis(100), &mut work).await;
+        fixture
+            .drives
+            .iter()
+            .for_each(|drive| drive.clear_fault(Fault::LateCommits));
+        if let Ok(result) = result {
+            return result;
+        }
+        if store.can_renew_lease(slot) {
+            epoch += 1;
+            store.grant(slot, Epoch::new(0, epoch));
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn lease_renewals_do_not_restart_a_multipart_parity_change() {
+    let fixture = Fixture::new(5, 1);
+    let store = fixture.store(1);
+    let bytes = write(&store, &[9; 8]).await;
+    with_renewals(&fixture, &store, change(&store, NULL, 2))
+        .await
+        .unwrap();
+    assert_stored(&store, &bytes, 2).await;
+    assert!(store.can_renew_lease(slot_of("k")));
+}
+
+#[tokio::test(start_paused = true)]
+async fn lease_renewals_do_not_restart_a_multipart_relocation() {
+    let widths = TwoWidths::new();
+    let bytes = write(&widths.store(1, Stage::Old), &[9; 8]).await;
+    let store = widths.store(2, Stage::Relocating);
+    with_renewals(&widths.all, &store, run_pass(store.relocator())).await;
+    assert_stored(&widths.store(1_000, Stage::New), &bytes, 1).await;
 }

@@ -19,14 +19,15 @@ use tokio::time::{sleep, timeout};
 use types::{BucketId, Epoch};
 
 use crate::fixture::{
-    Fixture, bucket, content, delete, delete_version, deployment, find, get, grant, key, put,
-    put_params, quiesce, slot_of, try_put,
+    Fixture, bucket, content, delete, delete_version, find, get, grant, key, put, put_params,
+    quiesce, slot_of, try_put,
 };
 use crate::heal_scan::run_scan;
 use crate::network::RequestOutcome;
 use crate::nodes::{NAMES, Nodes};
-use crate::relocation::{all_slots_in, run_pass};
+use crate::relocation::run_pass;
 use crate::uploads::{complete, create, part};
+use crate::width::{Stage, TwoWidths};
 
 const QUEUE_FULL: Error = Error::Unavailable(Cause::QueueFull);
 
@@ -345,7 +346,7 @@ async fn entries_survive_a_power_cut_a_rebuild_and_the_loss_of_the_other_drives(
     wiped.iter().for_each(MemoryDrive::wipe);
     set_fault(wiped, Fault::Rebuilding, true);
     let store = start(&fixture, 2, &[&target]);
-    store.admit_drive(0, 0, Epoch::new(0, 3));
+    store.admit_drive(0, Epoch::new(0, 3));
     run_scan(&store, HealDepth::Records).await;
     assert_eq!(wiped[0].queue_entries(), others[0].queue_entries());
     drop(store);
@@ -618,37 +619,34 @@ async fn context_stats_and_purge_span_all_nodes() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn pool_is_emptied_while_the_target_is_down() {
-    let old = Fixture::new(2, 2);
-    let new = Fixture::new(2, 1);
+async fn width_changes_while_the_target_is_down() {
+    let widths = TwoWidths::new();
     let target = Target::new("a", false);
-    let open = |epoch, pool, relocating_from| {
-        let sets = vec![old.set_config(0), new.set_config(1)];
-        let store = Arc::new(Store::new(deployment(), sets, services(&[&target])));
-        store.set_slot_pools(&all_slots_in(pool, relocating_from));
+    let open = |epoch, stage| {
+        let store = Arc::new(widths.config(stage).start(services(&[&target])));
         grant(&store, epoch);
         run_queue(store, &[&target])
     };
-    let store = open(1, 0, None);
+    let store = open(1, Stage::Old);
     let deleted = write_and_delete(&store).await;
     put(&store, "moved", b"1").await;
     put(&store, "recreated", b"1").await;
     drop(store);
-    let store = open(2, 1, Some(0));
+    let store = open(2, Stage::Relocating);
     put(&store, "k", b"333").await;
     delete(&store, "recreated").await.unwrap();
     run_pass(store.relocator()).await;
     let pass = run_pass(store.relocator()).await;
     assert_eq!(pass.finished_slots.len(), 1024);
-    assert_eq!((stored(&old), stored(&new)), (vec![0; 4], vec![7; 3]));
-    store.set_slot_pools(&all_slots_in(1, None));
+    assert_eq!(stored(&widths.all), [0, 0, 7, 7, 7]);
+    widths.apply(&store, Stage::New);
     let written = put(&store, "recreated", b"22").await.seq;
-    let ids = new.drives[0].queue_entries().into_iter();
-    let ids = ids.filter(|id| id.change.slot == slot_of("recreated"));
+    let ids = widths.new.drives[0].queue_entries().into_iter();
+    let ids = ids.filter(|id| id.change.slot == slot_of("recreated").in_namespace(1));
     assert_eq!(ids.filter(|id| id.change.seq < written).count(), 2);
+    widths.purge_old(&store, 3).await;
     drop(store);
-    set_fault(&old.drives, Fault::Offline, true);
-    let _store = open(3, 1, None);
+    let _store = open(3, Stage::New);
     let recreated = [
         "Created recreated 1",
         "VersionDeleted recreated 1",

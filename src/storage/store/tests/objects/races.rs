@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use drive::{Drive, LocalDrive, Options, RebuildState};
 use parking_lot::Mutex;
-use store::{Error, ForwardTransport, NoPeers, SetConfig, Store};
+use store::{Error, ForwardTransport, NoPeers, Store};
 use tokio::runtime::Builder;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
@@ -28,7 +28,7 @@ use types::{ByteRange, Epoch, Geometry};
 use crate::drive_link::{DriveBay, DriveLink, Mutant, next_random};
 use crate::fixture;
 use crate::fixture::{
-    delete, deployment, drive_identity, find, get, grant, put, put_if_absent, put_params, try_put,
+    Config, delete, drive_identity, find, get, grant, put, put_if_absent, put_params, try_put,
     with_transport,
 };
 use crate::linear::{ClientOp, Event, is_linearizable};
@@ -101,7 +101,7 @@ impl Harness {
         let path = self.dir.join(format!("d{number}"));
         std::fs::create_dir_all(&path).unwrap();
         let secret = drive::Secret::new(&[7; 32]);
-        drive::format(&path, &identity, self.geometry, &secret, None).unwrap();
+        drive::format(&path, &identity, false, &secret, None).unwrap();
         let options = Options {
             initial_state: fresh,
             ..Options::new(secret)
@@ -153,21 +153,15 @@ impl Harness {
         };
         let links: Vec<_> = (0..).zip(&self.drives).map(link).collect();
         let drives = links.iter().cloned();
-        let config = SetConfig {
-            deployment: deployment(),
-            pool: 0,
-            drives: drives.map(|link| link as Arc<dyn Drive>).collect(),
-            nodes: Vec::new(),
-            standard: self.geometry,
-            reduced: self.geometry,
+        let config = Config {
             membership: Epoch::new(0, membership),
+            ..Config::new(
+                self.geometry,
+                drives.map(|link| link as Arc<dyn Drive>).collect(),
+            )
         };
         Process {
-            store: Arc::new(Store::new(
-                deployment(),
-                vec![config],
-                with_transport(transport),
-            )),
+            store: Arc::new(config.start(with_transport(transport))),
             links,
             dead,
         }

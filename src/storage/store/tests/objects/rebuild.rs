@@ -118,7 +118,7 @@ async fn resumed_rebuild_continues_and_then_compares_the_earlier_keys() {
     let done = rebuild.stats().keys;
     let position = rebuild.position();
     replace(&fixture.drives[..1]);
-    store.admit_drive(0, 0, Epoch::new(0, 2));
+    store.admit_drive(0, Epoch::new(0, 2));
     assert!(rebuild.is_outdated());
 
     let store = fixture.store(3);
@@ -172,15 +172,15 @@ async fn rebuild_needs_all_leaseholders_to_know_the_admission() {
     let admission = Epoch::new(0, 5);
     let store = &nodes.stores[0];
     for store in &nodes.stores[..NODES - 1] {
-        store.admit_drive(0, 0, admission);
+        store.admit_drive(0, admission);
     }
     assert!(verified_drives(store).await.is_empty());
-    nodes.stores[NODES - 1].admit_drive(0, 0, admission);
+    nodes.stores[NODES - 1].admit_drive(0, admission);
     nodes.network.set_outcomes(|| RequestOutcome::ResponseLost);
     assert!(verified_drives(store).await.is_empty());
     nodes.network.set_outcomes(|| RequestOutcome::Delivered);
     assert_eq!(verified_drives(store).await, [0]);
-    store.admit_drive(0, 0, Epoch::new(0, 6));
+    store.admit_drive(0, Epoch::new(0, 6));
     assert!(
         store.healer().verified_drives().is_empty(),
         "admitted again"
@@ -206,9 +206,9 @@ async fn leaseholder_that_missed_an_admission_does_not_report_on_a_key() {
     put(other, "a", b"x").await;
     let key = key("a");
     let heal = || other.healer().heal(bucket(), &key, HealDepth::Records);
-    other.admit_drive(0, 0, Epoch::new(0, 5));
+    other.admit_drive(0, Epoch::new(0, 5));
     assert!(heal().await.is_err());
-    leaseholder.admit_drive(0, 0, Epoch::new(0, 5));
+    leaseholder.admit_drive(0, Epoch::new(0, 5));
     assert!(heal().await.unwrap().clean);
 }
 

@@ -1,4 +1,4 @@
-//! Keys whose slot relocates between pools during client activity.
+//! Keys whose slot relocates between namespaces during client activity.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,69 +8,50 @@ use std::time::Duration;
 use drive::{Fault, MemoryDrive};
 use quorum::ProtocolRule;
 use store::{
-    Error, EtagPattern, HealDepth, ListRequest, ListedVersion, Preconditions, PutParams, SlotPool,
-    Store, StoreServices, UploadsRequest, Versioning, VersionsRequest,
+    Error, EtagPattern, HealDepth, ListRequest, ListedVersion, Preconditions, PutParams, Store,
+    StoreServices, UploadsRequest, Versioning, VersionsRequest,
 };
 use types::{RecordKind, VersionId};
 
 use crate::fixture::{
-    Fixture, bucket, content, delete, delete_version, deployment, fail_other_drive, find, get,
-    get_version, grant, headers, key, list_keys, list_request, put, put_params, quiesce,
-    record_key, slot_of, try_put,
+    Config, Fixture, bucket, content, delete, delete_version, fail_other_drive, find, get,
+    get_version, grant, headers, headers_in, key, list_keys, list_request, put, put_params,
+    quiesce, record_key, slot_of, try_put,
 };
 use crate::heal_scan::run_scan;
-use crate::upload_crashes::{crashing_set, crashing_store};
+use crate::upload_crashes::crashing_config;
 use crate::uploads::{abort, complete, create, part, parts};
-
-/// Two pools of one set each.
-struct TwoPools {
-    old: Fixture,
-    new: Fixture,
-}
+use crate::width::{NamespaceRow, Stage, TwoWidths};
 
 /// The expected versions of each key, newest first.
 type Model = BTreeMap<&'static str, Vec<(VersionId, Vec<u8>)>>;
 
-pub(crate) fn all_slots_in(pool: u16, relocating_from: Option<u16>) -> Vec<SlotPool> {
-    vec![
-        SlotPool {
-            pool,
-            relocating_from
-        };
-        1024
-    ]
-}
-
-impl TwoPools {
-    fn new() -> Self {
-        Self {
-            old: Fixture::new(2, 2),
-            new: Fixture::new(2, 1),
-        }
-    }
-
-    fn store(&self, epoch: u64, slot_pools: &[SlotPool]) -> Store {
-        let sets = vec![self.old.set_config(0), self.new.set_config(1)];
-        let store = Store::new(deployment(), sets, StoreServices::fixture());
-        store.set_slot_pools(slot_pools);
-        grant(&store, epoch);
-        store
-    }
-
+impl TwoWidths {
     /// Starts a store that crashes after `commits` single-drive commits.
-    fn crashing_store(&self, epoch: u64, slot_pools: &[SlotPool], commits: usize) -> Store {
-        let write_budget = Arc::new(AtomicUsize::new(commits));
-        let sets = [(&self.old, 0), (&self.new, 1)];
-        let sets = sets.map(|(fixture, pool)| crashing_set(fixture, pool, &write_budget, &[]));
-        let store = Store::new(deployment(), sets.into(), StoreServices::fixture());
-        store.set_slot_pools(slot_pools);
+    fn crashing_store(&self, epoch: u64, stage: Stage, commits: usize) -> Store {
+        self.store_with_budget(epoch, stage, &Arc::new(AtomicUsize::new(commits)), &[])
+    }
+
+    /// Likewise, but one more commit reaches each drive in `late`.
+    fn store_with_budget(
+        &self,
+        epoch: u64,
+        stage: Stage,
+        write_budget: &Arc<AtomicUsize>,
+        late: &[usize],
+    ) -> Store {
+        let config = Config {
+            layout: self.layout(stage),
+            ..crashing_config(&self.all, write_budget, late)
+        };
+        let store = config.start(StoreServices::fixture());
         grant(&store, epoch);
         store
     }
 
-    /// Writes versions of all kinds to the old pool.
+    /// Writes versions of all kinds to the old namespace.
     async fn fill(&self) -> Model {
-        let store = self.store(1, &[]);
+        let store = self.store(1, Stage::Old);
         let mut model = Model::new();
         for (name, size) in [("empty", 0), ("small", 99), ("file", 200 << 10)] {
             put(&store, name, &content(size, 7)).await;
@@ -93,10 +74,10 @@ impl TwoPools {
         model
     }
 
-    /// Returns whether no drive of a pool has a live version of the key.
-    async fn is_absent(fixture: &Fixture, name: &str) -> bool {
-        for drive in &fixture.drives {
-            let heads = headers(drive, name).await;
+    /// Returns whether no drive of a namespace has a live version of the key.
+    async fn is_absent(row: &NamespaceRow, name: &str) -> bool {
+        for drive in &row.drives {
+            let heads = headers_in(drive, row.namespace, name).await;
             let versions: BTreeMap<_, _> = heads
                 .iter()
                 .rev()
@@ -173,7 +154,7 @@ async fn check(store: &Store, model: &Model, label: &str) {
 }
 
 /// Moves keys until nothing is left to move.
-async fn relocate_all(store: &Store, label: &str) {
+pub(crate) async fn relocate_all(store: &Store, label: &str) {
     for _ in 0..5 {
         if run_pass(store.relocator()).await.finished_slots.len() == 1024 {
             return;
@@ -187,30 +168,27 @@ async fn relocate_all(store: &Store, label: &str) {
 #[tokio::test(start_paused = true)]
 async fn relocation_applies_the_inline_limit_of_the_destination() {
     for (old, new, files) in [(12, 4, 1), (4, 12, 0)] {
-        let pools = TwoPools {
-            old: Fixture::new(old, 4),
-            new: Fixture::new(new, 4),
-        };
+        let widths = TwoWidths::from_old(&Fixture::new(old, 4), new, 4);
         let bytes = content(1 << 20, 1);
-        put(&pools.store(1, &[]), "k", &bytes).await;
-        let store = pools.store(2, &all_slots_in(1, Some(0)));
+        put(&widths.store(1, Stage::Old), "k", &bytes).await;
+        let store = widths.store(2, Stage::Relocating);
         relocate_all(&store, "large inline").await;
-        assert_eq!(pools.new.drives[0].files().len(), files);
-        assert!(get(&pools.store(3, &all_slots_in(1, None)), "k").await == Ok(bytes));
+        assert_eq!(widths.new.drives[0].files().len(), files);
+        assert!(get(&widths.store(3, Stage::New), "k").await == Ok(bytes));
     }
 }
 
 #[tokio::test(start_paused = true)]
 async fn relocation_is_transparent_to_clients() {
-    let pools = TwoPools::new();
-    let mut model = pools.fill().await;
-    let store = pools.store(2, &all_slots_in(1, Some(0)));
+    let widths = TwoWidths::new();
+    let mut model = widths.fill().await;
+    let store = widths.store(2, Stage::Relocating);
     check(&store, &model, "before").await;
-    // Existing keys are changed in the source pool, and new keys go to the target pool.
+    // Existing keys are changed in the source namespace, and new keys go to the target namespace.
     write(&store, &mut model, "versions", 9).await;
     write(&store, &mut model, "fresh", 1).await;
-    assert!(TwoPools::is_absent(&pools.new, "versions").await);
-    assert!(TwoPools::is_absent(&pools.old, "fresh").await);
+    assert!(TwoWidths::is_absent(&widths.new, "versions").await);
+    assert!(TwoWidths::is_absent(&widths.old, "fresh").await);
     check(&store, &model, "under way").await;
     let first = run_pass(store.relocator()).await;
     assert_eq!((first.moved, first.remaining), (5, 0), "in one pass");
@@ -218,43 +196,39 @@ async fn relocation_is_transparent_to_clients() {
     relocate_all(&store, "all").await;
     check(&store, &model, "moved").await;
     for name in model.keys() {
-        assert!(TwoPools::is_absent(&pools.old, name).await, "{name}");
+        assert!(TwoWidths::is_absent(&widths.old, name).await, "{name}");
     }
     write(&store, &mut model, "versions", 10).await;
     write(&store, &mut model, "small", 11).await;
     check(&store, &model, "changed").await;
     drop(store);
-    let store = pools.store(3, &all_slots_in(1, None));
+    let store = widths.store(3, Stage::New);
     check(&store, &model, "ended").await;
     for _ in 0..3 {
         quiesce().await;
         run_scan(&store, HealDepth::Records).await;
     }
     assert!(run_scan(&store, HealDepth::Shards).await.is_healed());
-    assert!(
-        pools
-            .old
-            .drives
-            .iter()
-            .all(|drive| drive.files().is_empty())
-    );
-    for drive in &pools.old.drives {
-        assert!(headers(drive, "versions").await.is_empty(), "collected");
+    widths.purge_old(&store, 3).await;
+    check(&store, &model, "purged").await;
+    for drive in &widths.old.drives {
+        assert!(headers(drive, "versions").await.is_empty() && drive.orphans().is_empty());
     }
+    assert!(widths.old.drives[0].files().is_empty());
 }
 
 /// The version must reference the part's files from after the re-encoding.
 #[tokio::test(start_paused = true)]
 async fn relocation_survives_target_drive_failure_while_copying_parts() {
-    let pools = TwoPools::new();
-    let before = pools.store(1, &[]);
+    let widths = TwoWidths::new();
+    let before = widths.store(1, Stage::Old);
     let bytes = content(3_000, 1);
     let id = create(&before, "k").await.unwrap();
     let only = part(&before, "k", id, 1, &bytes).await;
     complete(&before, "k", id, vec![only]).await.unwrap();
     drop(before);
-    let store = pools.store(2, &all_slots_in(1, Some(0)));
-    let drives = &pools.new.drives;
+    let store = widths.store(2, Stage::Relocating);
+    let drives = &widths.new.drives;
     drives[2].inject_fault(Fault::LateCommits);
     let fail_drive = async {
         while drives[0].files().is_empty() {
@@ -270,19 +244,19 @@ async fn relocation_survives_target_drive_failure_while_copying_parts() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn open_upload_keeps_key_in_source_pool() {
-    let pools = TwoPools::new();
-    let before = pools.store(1, &[]);
+async fn open_upload_keeps_key_in_source_namespace() {
+    let widths = TwoWidths::new();
+    let before = widths.store(1, Stage::Old);
     let done = create(&before, "a").await.unwrap();
     let aborted = create(&before, "b").await.unwrap();
     let first = part(&before, "a", done, 1, &content(140 << 10, 1)).await;
     drop(before);
-    let store = pools.store(2, &all_slots_in(1, Some(0)));
+    let store = widths.store(2, Stage::Relocating);
     assert_eq!(run_pass(store.relocator()).await.finished_slots.len(), 1022);
     put(&store, "a", &content(200 << 10, 3)).await;
     assert!(
-        TwoPools::is_absent(&pools.new, "a").await,
-        "a key must stay in one pool"
+        TwoWidths::is_absent(&widths.new, "a").await,
+        "a key must stay in one namespace"
     );
     let second = part(&store, "a", done, 2, b"end").await;
     complete(&store, "a", done, vec![first, second])
@@ -293,7 +267,7 @@ async fn open_upload_keeps_key_in_source_pool() {
     relocate_all(&store, "uploads").await;
     let full_content = [content(140 << 10, 1), b"end".to_vec()].concat();
     assert!(get(&store, "a").await == Ok(full_content));
-    assert!(TwoPools::is_absent(&pools.old, "a").await);
+    assert!(TwoWidths::is_absent(&widths.old, "a").await);
 }
 
 /// Returns the number of listed uploads.
@@ -314,27 +288,27 @@ async fn open_uploads(store: &Store) -> usize {
         .len()
 }
 
-/// An older upload that appears in the source pool must not make that the key's owner again.
+/// An older upload that appears in the source namespace must not make that the key's owner again.
 #[tokio::test(start_paused = true)]
 async fn interrupted_upload_creation_does_not_hide_later_upload() {
-    let pools = TwoPools::new();
+    let widths = TwoWidths::new();
     let bytes = content(200 << 10, 1);
     // The record reaches two of four drives: enough to be completed, but not those that a scan
     // reads first.
-    let (before, _) = crashing_store(&pools.old, 1, 0, &[2, 3]);
+    let before = widths.store_with_budget(1, Stage::Old, &Arc::default(), &[2, 3]);
     let created = tokio::time::timeout(Duration::from_secs(30), create(&before, "k")).await;
     assert!(!matches!(created, Ok(Ok(_))));
     drop(before);
-    let store = pools.store(2, &all_slots_in(1, Some(0)));
+    let store = widths.store(2, Stage::Relocating);
     let id = create(&store, "k").await.unwrap();
     assert_eq!(open_uploads(&store).await, 1);
-    pools.old.drives[0].inject_fault(Fault::Offline);
+    widths.old.drives[0].inject_fault(Fault::Offline);
     assert_eq!(open_uploads(&store).await, 2, "the first upload appears");
-    pools.old.drives[0].clear_fault(Fault::Offline);
+    widths.old.drives[0].clear_fault(Fault::Offline);
     let only = part(&store, "k", id, 1, &bytes).await;
     complete(&store, "k", id, vec![only]).await.unwrap();
     assert!(get(&store, "k").await == Ok(bytes));
-    // Nor does it redirect the shards of a later write to the source pool.
+    // Nor does it redirect the shards of a later write to the source namespace.
     let bytes = content(200 << 10, 2);
     put(&store, "k", &bytes).await;
     relocate_all(&store, "k").await;
@@ -346,8 +320,8 @@ async fn interrupted_upload_creation_does_not_hide_later_upload() {
 /// relocation.
 #[tokio::test(start_paused = true)]
 async fn upload_completed_behind_relocation_scan_is_moved() {
-    let pools = TwoPools::new();
-    let before = pools.store(1, &[]);
+    let widths = TwoWidths::new();
+    let before = widths.store(1, Stage::Old);
     let id = create(&before, "a").await.unwrap();
     let only = part(&before, "a", id, 1, b"bytes").await;
     let names = (0..1_200).map(|number| format!("b{number}"));
@@ -356,7 +330,7 @@ async fn upload_completed_behind_relocation_scan_is_moved() {
     }
     quiesce().await;
     drop(before);
-    let store = pools.store(2, &all_slots_in(1, Some(0)));
+    let store = widths.store(2, Stage::Relocating);
     let mut pass = store.relocator().pass(None);
     while pass.stats().visited == 0 {
         pass.step().await;
@@ -368,34 +342,34 @@ async fn upload_completed_behind_relocation_scan_is_moved() {
         .finished_slots
         .iter()
         .any(|(slot, _)| *slot == slot_of("a"));
-    assert!(!has_ended || TwoPools::is_absent(&pools.old, "a").await);
+    assert!(!has_ended || TwoWidths::is_absent(&widths.old, "a").await);
     relocate_all(&store, "the rest").await;
-    assert!(TwoPools::is_absent(&pools.old, "a").await);
+    assert!(TwoWidths::is_absent(&widths.old, "a").await);
     assert_eq!(get(&store, "a").await, Ok(b"bytes".to_vec()));
 }
 
 /// A drive that resumes after a corrupt range does not count as fully scanned.
 #[tokio::test(start_paused = true)]
 async fn relocation_does_not_finish_after_scan_with_gaps() {
-    let pools = TwoPools::new();
-    let before = pools.store(1, &[]);
+    let widths = TwoWidths::new();
+    let before = widths.store(1, Stage::Old);
     for name in ["a", "b"] {
         put(&before, name, b"bytes").await;
     }
     quiesce().await;
-    let drive = &pools.old.drives[0];
+    let drive = &widths.old.drives[0];
     let header = headers(drive, "a").await[0];
     assert!(drive.corrupt_index_entry(&record_key("a"), header.created_seq, header.seq));
-    let store = pools.store(2, &all_slots_in(1, Some(0)));
+    let store = widths.store(2, Stage::Relocating);
     assert!(run_pass(store.relocator()).await.finished_slots.is_empty());
     relocate_all(&store, "healed").await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn preconditions_are_checked_in_both_pools() {
-    let pools = TwoPools::new();
-    pools.fill().await;
-    let store = pools.store(2, &all_slots_in(1, Some(0)));
+async fn preconditions_are_checked_in_both_namespaces() {
+    let widths = TwoWidths::new();
+    widths.fill().await;
+    let store = widths.store(2, Stage::Relocating);
     put(&store, "fresh", b"fresh").await;
     let preconditions = Preconditions::IfMatch(EtagPattern::Any);
     for name in ["small", "fresh"] {
@@ -413,19 +387,19 @@ async fn preconditions_are_checked_in_both_pools() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn pool_map_change_during_listing_omits_no_upload_or_part() {
-    let pools = TwoPools::new();
-    let ahead = pools.store(1, &all_slots_in(1, None));
+async fn namespace_map_change_during_listing_omits_no_upload_or_part() {
+    let widths = TwoWidths::new();
+    let ahead = widths.store(1, Stage::New);
     let id = create(&ahead, "a").await.unwrap();
     let first = part(&ahead, "a", id, 1, b"first").await;
     quiesce().await;
     drop(ahead);
-    let store = pools.store(2, &all_slots_in(0, None));
-    let old = &pools.old.drives;
+    let store = widths.store(2, Stage::Old);
+    let old = &widths.old.drives;
     old.iter()
         .for_each(|drive| drive.inject_fault(Fault::Stall));
     let update_map = async {
-        store.set_slot_pools(&all_slots_in(1, Some(0)));
+        widths.apply(&store, Stage::Relocating);
         old.iter().for_each(|drive| drive.clear_fault(Fault::Stall));
     };
     let (open, listed, ()) = tokio::join!(open_uploads(&store), parts(&store, "a", id), update_map);
@@ -436,25 +410,25 @@ async fn pool_map_change_during_listing_omits_no_upload_or_part() {
 #[tokio::test(start_paused = true)]
 async fn late_relocation_tombstone_is_harmless_after_copy_is_rolled_back() {
     for size in [99, 200 << 10] {
-        let pools = TwoPools::new();
+        let widths = TwoWidths::new();
         let bytes = content(size, 1);
-        put(&pools.store(1, &[]), "k", &bytes).await;
+        put(&widths.store(1, Stage::Old), "k", &bytes).await;
         quiesce().await;
         // The copy reaches its three drives, the tombstone one.
-        let slot_pools = all_slots_in(1, Some(0));
-        interrupt_move(&pools, &slot_pools, 4).await;
-        let marked = drives_with(&pools.old, RecordKind::Tombstone).await;
+        let stage = Stage::Relocating;
+        interrupt_move(&widths, stage, 4).await;
+        let marked = drives_with(&widths.old, RecordKind::Tombstone).await;
         assert_eq!(marked.len(), 1);
         marked[0].inject_fault(Fault::Offline);
         let new = PutParams {
             preconditions: Preconditions::IfNoneMatch(EtagPattern::Any),
             ..put_params(1)
         };
-        let rejected = try_put(&pools.store(3, &slot_pools), "k", &new, b"x").await;
+        let rejected = try_put(&widths.store(3, stage), "k", &new, b"x").await;
         assert_eq!(rejected.err(), Some(Error::PreconditionFailed));
-        assert!(TwoPools::is_absent(&pools.new, "k").await);
+        assert!(TwoWidths::is_absent(&widths.new, "k").await);
         marked[0].clear_fault(Fault::Offline);
-        let store = pools.store(4, &slot_pools);
+        let store = widths.store(4, stage);
         relocate_all(&store, "k").await;
         let read = get(&store, "k").await;
         assert!(read.expect("object is lost") == bytes, "{size}");
@@ -470,26 +444,26 @@ fn copy_rollback_without_recommit_is_caught() {
 
 #[tokio::test(start_paused = true)]
 async fn interrupted_copy_stays_hidden_after_relocation_is_reversed() {
-    let pools = TwoPools::new();
-    put(&pools.store(1, &all_slots_in(1, None)), "k", b"first").await;
+    let widths = TwoWidths::new();
+    put(&widths.store(1, Stage::New), "k", b"first").await;
     quiesce().await;
     // The copy reaches two drives of four: enough to be finished, and few enough to be missed.
-    interrupt_move(&pools, &all_slots_in(0, Some(1)), 2).await;
-    let offline = drives_with(&pools.old, RecordKind::Object).await;
+    interrupt_move(&widths, Stage::Reversed, 2).await;
+    let offline = drives_with(&widths.old, RecordKind::Object).await;
     assert_eq!(offline.len(), 2);
     offline
         .iter()
         .for_each(|drive| drive.inject_fault(Fault::Offline));
-    let reversed = all_slots_in(1, Some(0));
-    let written = try_put(&pools.store(3, &reversed), "k", &put_params(6), b"second").await;
+    let reversed = Stage::Relocating;
+    let written = try_put(&widths.store(3, reversed), "k", &put_params(6), b"second").await;
     offline
         .iter()
         .for_each(|drive| drive.clear_fault(Fault::Offline));
-    let store = pools.store(4, &reversed);
+    let store = widths.store(4, reversed);
     let acknowledged = if written.is_ok() { "second" } else { "first" };
     // Read before a relocation pass cleans up. Any two of the remaining drives include one with the
     // copy.
-    let without = fail_other_drive(&pools.old, &offline);
+    let without = fail_other_drive(&widths.old.drives, &offline);
     assert_eq!(
         get(&store, "k").await.unwrap(),
         acknowledged.as_bytes(),
@@ -510,8 +484,8 @@ fn keeping_hidden_copy_is_caught() {
 /// Interrupts the move of an object and its delete marker, then reverses the relocation. The process
 /// that deletes the copies crashes after `commits` single-drive commits.
 async fn check_reversal_keeps_object_deleted(commits: usize) {
-    let pools = TwoPools::new();
-    let store = pools.store(1, &all_slots_in(1, None));
+    let widths = TwoWidths::new();
+    let store = widths.store(1, Stage::New);
     try_put(&store, "k", &versioned_params(3), b"old")
         .await
         .unwrap();
@@ -519,17 +493,17 @@ async fn check_reversal_keeps_object_deleted(commits: usize) {
     assert!(marked.is_ok());
     quiesce().await;
     // The marker's copy reaches all four drives, the object's two.
-    interrupt_move(&pools, &all_slots_in(0, Some(1)), 6).await;
-    let with_copy = drives_with(&pools.old, RecordKind::Object).await;
+    interrupt_move(&widths, Stage::Reversed, 6).await;
+    let with_copy = drives_with(&widths.old, RecordKind::Object).await;
     assert_eq!(with_copy.len(), 2);
     with_copy[0].inject_fault(Fault::Offline);
-    let reversed = all_slots_in(1, Some(0));
-    let mover = pools.crashing_store(3, &reversed, commits);
+    let reversed = Stage::Relocating;
+    let mover = widths.crashing_store(3, reversed, commits);
     run_pass(mover.relocator()).await;
     drop(mover);
     with_copy[0].clear_fault(Fault::Offline);
-    fail_other_drive(&pools.old, &with_copy);
-    let got = get(&pools.store(4, &reversed), "k").await;
+    fail_other_drive(&widths.old.drives, &with_copy);
+    let got = get(&widths.store(4, reversed), "k").await;
     assert!(got.is_err(), "deleted object is visible");
     assert!(matches!(got, Err(Error::DeleteMarker { .. })), "{got:?}");
 }
@@ -547,25 +521,25 @@ async fn interrupted_purge_does_not_expose_object_behind_delete_marker() {
 
 #[tokio::test(start_paused = true)]
 async fn interrupted_put_does_not_separate_key_from_its_upload() {
-    let pools = TwoPools::new();
-    let slot_pools = all_slots_in(1, Some(0));
+    let widths = TwoWidths::new();
+    let stage = Stage::Relocating;
     let wait = Duration::from_secs(30);
-    let (before, _) = crashing_store(&pools.old, 1, 0, &[2, 3]);
+    let before = widths.store_with_budget(1, Stage::Old, &Arc::default(), &[2, 3]);
     let _ = tokio::time::timeout(wait, create(&before, "k")).await;
     drop(before);
-    // The upload stays hidden, and the put reaches two drives of the target pool.
-    let writer = pools.crashing_store(2, &slot_pools, 2);
+    // The upload stays hidden, and the put reaches two drives of the target namespace.
+    let writer = widths.crashing_store(2, stage, 2);
     let _ = tokio::time::timeout(wait, try_put(&writer, "k", &put_params(3), b"cut")).await;
     drop(writer);
-    let with_copy = drives_with(&pools.new, RecordKind::Object).await;
+    let with_copy = drives_with(&widths.new, RecordKind::Object).await;
     assert_eq!(with_copy.len(), 2);
-    let offline = [with_copy[0], &pools.old.drives[0]];
+    let offline = [with_copy[0], &widths.old.drives[0]];
     offline
         .iter()
         .for_each(|drive| drive.inject_fault(Fault::Offline));
-    let id = create(&pools.store(3, &slot_pools), "k").await.unwrap();
+    let id = create(&widths.store(3, stage), "k").await.unwrap();
     with_copy[0].clear_fault(Fault::Offline);
-    let store = pools.store(4, &slot_pools);
+    let store = widths.store(4, stage);
     let only = part(&store, "k", id, 1, b"x").await;
     complete(&store, "k", id, vec![only]).await.unwrap();
 }
@@ -585,16 +559,16 @@ fn purging_only_delete_marker_is_caught() {
 }
 
 /// Relocates the only key in epoch 2, and crashes after `commits` single-drive commits.
-async fn interrupt_move(pools: &TwoPools, slot_pools: &[SlotPool], commits: usize) {
-    let mover = pools.crashing_store(2, slot_pools, commits);
+async fn interrupt_move(widths: &TwoWidths, stage: Stage, commits: usize) {
+    let mover = widths.crashing_store(2, stage, commits);
     assert_eq!(run_pass(mover.relocator()).await.remaining, 1);
 }
 
 /// Returns the drives that have a record of this kind for the key `k`.
-async fn drives_with(fixture: &Fixture, kind: RecordKind) -> Vec<&MemoryDrive> {
+async fn drives_with(row: &NamespaceRow, kind: RecordKind) -> Vec<&MemoryDrive> {
     let mut matching = Vec::new();
-    for drive in &fixture.drives {
-        if headers(drive, "k")
+    for drive in &row.drives {
+        if headers_in(drive, row.namespace, "k")
             .await
             .iter()
             .any(|header| header.kind == kind)
@@ -620,17 +594,17 @@ enum AfterCrash {
 #[tokio::test(start_paused = true)]
 async fn crash_at_any_point_of_relocation_loses_and_resurrects_nothing() {
     // A read quorum may miss the drives that receive a late commit.
-    let late: [(&[usize], &[usize]); 2] = [(&[], &[]), (&[3], &[2])];
+    let late: [&[usize]; 2] = [&[], &[3]];
     for action in [
         AfterCrash::Nothing,
         AfterCrash::Write,
         AfterCrash::Delete,
         AfterCrash::Reverse,
     ] {
-        for (late_old, late_new) in late {
+        for late in late {
             for writes in (0..).step_by(11) {
-                let label = format!("{action:?} after {writes} writes, {late_new:?}");
-                if run_interrupted_relocation(writes, late_old, late_new, action, &label).await {
+                let label = format!("{action:?} after {writes} writes, {late:?}");
+                if run_interrupted_relocation(writes, late, action, &label).await {
                     assert!(writes > 60, "{label}");
                     break;
                 }
@@ -642,40 +616,32 @@ async fn crash_at_any_point_of_relocation_loses_and_resurrects_nothing() {
 /// Returns whether the relocation finished before the crash.
 async fn run_interrupted_relocation(
     writes: usize,
-    late_old: &[usize],
-    late_new: &[usize],
+    late: &[usize],
     action: AfterCrash,
     label: &str,
 ) -> bool {
-    let pools = TwoPools::new();
-    let mut model = pools.fill().await;
+    let widths = TwoWidths::new();
+    let mut model = widths.fill().await;
     let write_budget = Arc::new(AtomicUsize::new(writes));
-    let sets = vec![
-        crashing_set(&pools.old, 0, &write_budget, late_old),
-        crashing_set(&pools.new, 1, &write_budget, late_new),
-    ];
-    let store = Store::new(deployment(), sets, StoreServices::fixture());
-    store.set_slot_pools(&all_slots_in(1, Some(0)));
-    grant(&store, 2);
+    let store = widths.store_with_budget(2, Stage::Relocating, &write_budget, late);
     let stats = run_pass(store.relocator()).await;
     quiesce().await;
     let survived = write_budget.swap(0, Ordering::Relaxed) > 0;
     drop(store);
-    pools.old.crash();
-    pools.new.crash();
+    widths.all.crash();
     // The next process initially cannot reach the drives that received a late commit.
-    let offline: Vec<_> = late_new
+    let offline: Vec<_> = late
         .iter()
-        .map(|drive_index| &pools.new.drives[*drive_index])
+        .map(|drive_index| &widths.all.drives[*drive_index])
         .collect();
     offline
         .iter()
         .for_each(|drive| drive.inject_fault(Fault::Offline));
-    let slot_pools = match action {
-        AfterCrash::Reverse => all_slots_in(0, Some(1)),
-        _ => all_slots_in(1, Some(0)),
+    let (stage, end) = match action {
+        AfterCrash::Reverse => (Stage::Reversed, Stage::Old),
+        _ => (Stage::Relocating, Stage::New),
     };
-    let store = pools.store(3, &slot_pools);
+    let store = widths.store(3, stage);
     check(&store, &model, label).await;
     let all: Vec<&'static str> = model.keys().copied().collect();
     for name in all {
@@ -702,7 +668,7 @@ async fn run_interrupted_relocation(
     relocate_all(&store, label).await;
     check(&store, &model, label).await;
     drop(store);
-    let store = pools.store(4, &all_slots_in(slot_pools[0].pool, None));
+    let store = widths.store(4, end);
     check(&store, &model, label).await;
     assert!(
         !survived || (stats.moved, stats.remaining) == (5, 0),
@@ -715,13 +681,13 @@ async fn run_interrupted_relocation(
 /// the other committed.
 #[tokio::test(start_paused = true)]
 async fn version_in_target_is_sequenced_after_barrier_in_source() {
-    let pools = TwoPools::new();
-    let store = pools.store(2, &all_slots_in(1, Some(0)));
-    pools.old.drives[1].inject_fault(Fault::Offline);
+    let widths = TwoWidths::new();
+    let store = widths.store(2, Stage::Relocating);
+    widths.old.drives[1].inject_fault(Fault::Offline);
     put(&store, "k", b"fresh").await;
     quiesce().await;
-    let barrier = headers(&pools.old.drives[0], "k").await[0];
-    let object = headers(&pools.new.drives[0], "k").await[0];
+    let barrier = headers(&widths.old.drives[0], "k").await[0];
+    let object = headers_in(&widths.new.drives[0], 1, "k").await[0];
     assert_eq!(
         (barrier.kind, object.kind),
         (RecordKind::Tombstone, RecordKind::Object)
@@ -749,10 +715,10 @@ pub(crate) async fn run_pass(relocator: store::Relocator<'_>) -> store::Relocati
 /// The position may be from before the slots started to move, or were leased to this process.
 #[tokio::test(start_paused = true)]
 async fn resumed_pass_finishes_no_slot() {
-    let pools = TwoPools::new();
-    put(&pools.store(1, &[]), "k", b"bytes").await;
+    let widths = TwoWidths::new();
+    put(&widths.store(1, Stage::Old), "k", b"bytes").await;
     quiesce().await;
-    let store = pools.store(2, &all_slots_in(1, Some(0)));
+    let store = widths.store(2, Stage::Relocating);
     let mut pass = store.relocator().pass(Some(&[0, 0, u8::MAX]));
     while pass.step().await {}
     assert_eq!(*pass.stats(), store::RelocationPassStats::default());
@@ -760,22 +726,65 @@ async fn resumed_pass_finishes_no_slot() {
 
 #[tokio::test(start_paused = true)]
 async fn slot_that_starts_moving_behind_the_pass_is_not_finished() {
-    let fixtures = [0, 0, 1].map(|pool| (Fixture::new(2, 2), pool));
-    let sets = fixtures.iter().map(|(set, pool)| set.set_config(*pool));
-    let store = Store::new(
-        deployment(),
-        sets.collect(),
-        store::StoreServices::fixture(),
-    );
-    grant(&store, 1);
+    let widths = TwoWidths::new();
+    let store = widths.store(1, Stage::Old);
     let mut pass = store.relocator().pass(None);
     pass.step().await;
-    store.set_slot_pools(&all_slots_in(1, Some(0)));
+    widths.apply(&store, Stage::Relocating);
     grant(&store, 2);
     while pass.step().await {}
     assert_eq!(
         pass.stats().finished_slots,
         [],
-        "the first set was not scanned"
+        "the old rows were not scanned"
     );
+}
+
+/// Takes the first old drive offline, and starts a store that relocates without it.
+fn give_up_first_drive(widths: &TwoWidths, epoch: u64) -> Store {
+    widths.old.drives[0].inject_fault(Fault::Offline);
+    let mut config = widths.config(Stage::Relocating);
+    config.layout.previous.as_mut().unwrap().given_up.insert(0);
+    let store = config.start(StoreServices::fixture());
+    grant(&store, epoch);
+    store
+}
+
+/// Starts an upload of `k` whose record reaches only one old drive.
+async fn interrupt_upload_creation(widths: &TwoWidths, drive: usize) {
+    let store = widths.store_with_budget(2, Stage::Old, &Arc::default(), &[drive]);
+    let _ = tokio::time::timeout(Duration::from_secs(30), create(&store, "k")).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn closed_and_interrupted_uploads_do_not_wait_for_a_lost_drive() {
+    let widths = TwoWidths::new();
+    let model = widths.fill().await;
+    interrupt_upload_creation(&widths, 1).await;
+    let store = give_up_first_drive(&widths, 3);
+    let open = create(&store, "small").await.unwrap();
+    part(&store, "small", open, 1, b"part").await;
+    for _ in 0..2 {
+        assert!(run_pass(store.relocator()).await.finished_slots.len() < 1024);
+    }
+    abort(&store, "small", open).await.unwrap();
+    // No heal scan runs, because it may complete the interrupted creation.
+    assert_eq!(run_pass(store.relocator()).await.moved, 1);
+    assert_eq!(run_pass(store.relocator()).await.finished_slots.len(), 1024);
+    check(&widths.store(4, Stage::New), &model, "ended").await;
+}
+
+/// The returning drive reveals an upload, which makes the source own the key again.
+#[tokio::test(start_paused = true)]
+async fn return_of_a_lost_drive_attracts_no_write_to_a_finished_slot() {
+    let widths = TwoWidths::from_old(&Fixture::new(2, 1), 2, 1);
+    interrupt_upload_creation(&widths, 0).await;
+    let store = give_up_first_drive(&widths, 3);
+    relocate_all(&store, "lost drive").await;
+    widths.old.drives[0].clear_fault(Fault::Offline);
+    widths.old.drives[2].inject_fault(Fault::Offline);
+    assert_eq!(open_uploads(&store).await, 1);
+    let written = try_put(&store, "k", &put_params(1), b"x").await;
+    assert!(written.is_err() && !store.holds_lease(slot_of("k")));
+    assert_eq!(get(&store, "k").await, Err(Error::NoSuchKey));
 }

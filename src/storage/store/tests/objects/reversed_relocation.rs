@@ -5,58 +5,44 @@ use std::time::Duration;
 
 use drive::{Drive, MemoryDrive};
 use quorum::ProtocolRule;
-use store::{HealDepth, SetConfig, SlotPool, Store, VersionsRequest};
+use store::{HealDepth, Store, VersionsRequest};
 use tokio::time::sleep;
 
-use crate::fixture::{
-    Fixture, deployment, get, grant, list_keys, list_request, put, quiesce, with_transport,
-};
+use crate::fixture::{Config, get, grant, list_keys, list_request, put, quiesce, with_transport};
 use crate::heal_scan::run_scan;
 use crate::lease_change::HookedDrive;
 use crate::network::Network;
 use crate::relocation::run_pass;
+use crate::width::{Stage, TwoWidths};
 
 /// Longer than a key takes to move.
 const DRIVE_DELAY: Duration = Duration::from_secs(20);
 
-fn start_store(sets: Vec<SetConfig>, epoch: u64, pool: u16, relocating_from: Option<u16>) -> Store {
+fn start_store(config: Config, epoch: u64) -> Store {
     // A standalone store would not confirm its fences.
-    let store = Store::new(
-        deployment(),
-        sets,
-        with_transport(Network::new().transport(0)),
-    );
-    store.set_slot_pools(&vec![
-        SlotPool {
-            pool,
-            relocating_from
-        };
-        1024
-    ]);
+    let store = config.start(with_transport(Network::new().transport(0)));
     grant(&store, epoch);
     store
 }
 
-/// The key leaves the first pool after the second was scanned, and before the first is. Its
+/// The key leaves the first namespace after the second was scanned, and before the first is. Its
 /// tombstone there must be neither treated as final nor collected.
 #[tokio::test(start_paused = true)]
 async fn listing_includes_key_moved_by_stale_leaseholder() {
-    let first = Fixture::new(2, 2);
-    let second = Fixture::new(2, 2);
-    let sets = || vec![first.set_config(0), second.set_config(1)];
-    let before = start_store(sets(), 1, 0, None);
+    let widths = TwoWidths::new();
+    let before = start_store(widths.config(Stage::Old), 1);
     put(&before, "k", b"bytes").await;
     quiesce().await;
     drop(before);
-    let mover = start_store(sets(), 2, 1, Some(0));
+    let mover = start_store(widths.config(Stage::Relocating), 2);
     let delayed = |drive: &MemoryDrive| {
         Arc::new(HookedDrive::with_scan_delay(drive, DRIVE_DELAY)) as Arc<dyn Drive>
     };
-    let slow = SetConfig {
-        drives: first.drives.iter().map(delayed).collect(),
-        ..first.set_config(0)
+    let slow = Config {
+        drives: widths.all.drives.iter().map(delayed).collect(),
+        ..widths.config(Stage::Reversed)
     };
-    let lister = start_store(vec![slow, second.set_config(1)], 3, 0, Some(1));
+    let lister = start_store(slow, 3);
     // The request that bucket deletion uses.
     let request = VersionsRequest {
         keys: list_request("", None, 1),
@@ -65,7 +51,7 @@ async fn listing_includes_key_moved_by_stale_leaseholder() {
     let relocate = async {
         sleep(DRIVE_DELAY / 4).await;
         assert_eq!(run_pass(mover.relocator()).await.moved, 1);
-        let leaseholder = start_store(sets(), 3, 0, Some(1));
+        let leaseholder = start_store(widths.config(Stage::Reversed), 3);
         for _ in 0..3 {
             quiesce().await;
             run_scan(&leaseholder, HealDepth::Records).await;
@@ -77,22 +63,20 @@ async fn listing_includes_key_moved_by_stale_leaseholder() {
     assert_eq!(page.unwrap().entries.len(), 1);
 }
 
-/// The key leaves the first pool after the lookup in the second, and before that in the first.
+/// The key leaves the first namespace after the lookup in the second, and before that in the first.
 #[tokio::test(start_paused = true)]
 async fn read_finds_key_moved_by_stale_leaseholder() {
-    let first = Fixture::new(2, 2);
-    let second = Fixture::new(2, 2);
-    let sets = || vec![first.set_config(0), second.set_config(1)];
-    put(&start_store(sets(), 1, 0, None), "k", b"bytes").await;
-    let mover = start_store(sets(), 2, 1, Some(0));
+    let widths = TwoWidths::new();
+    put(&start_store(widths.config(Stage::Old), 1), "k", b"bytes").await;
+    let mover = start_store(widths.config(Stage::Relocating), 2);
     let delayed = |drive: &MemoryDrive| {
         Arc::new(HookedDrive::with_read_delay(drive, DRIVE_DELAY)) as Arc<dyn Drive>
     };
-    let slow = SetConfig {
-        drives: first.drives.iter().map(delayed).collect(),
-        ..first.set_config(0)
+    let slow = Config {
+        drives: widths.all.drives.iter().map(delayed).collect(),
+        ..widths.config(Stage::Reversed)
     };
-    let reader = start_store(vec![slow, second.set_config(1)], 3, 0, Some(1));
+    let reader = start_store(slow, 3);
     let relocate = async {
         sleep(DRIVE_DELAY / 4).await;
         assert_eq!(run_pass(mover.relocator()).await.moved, 1);

@@ -4,25 +4,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drive::{Discard, Drive, Fence};
-use store::{Store, StoreServices};
+use store::StoreServices;
 use types::Slot;
 
-use crate::fixture::{
-    Fixture, delete, deployment, grant, headers, put, quiesce, record_key, slot_of,
-};
+use crate::fixture::{Fixture, delete, grant, headers, put, quiesce, record_key, slot_of};
 use crate::lease_change::HookedDrive;
-use crate::relocation::{all_slots_in, run_pass};
+use crate::relocation::run_pass;
 use crate::uploads::{abort, create};
+use crate::width::{Stage, TwoWidths};
 
 /// Longer than the move of a key waits for all drives.
 const READ_DELAY: Duration = Duration::from_secs(1);
 
 async fn assert_finishes_in_one_pass(source: &Fixture) {
-    let mut slow = source.set_config(0);
+    let mut slow = TwoWidths::from_old(source, 2, 1).config(Stage::Relocating);
     slow.drives[3] = Arc::new(HookedDrive::with_read_delay(&source.drives[3], READ_DELAY));
-    let sets = vec![slow, Fixture::new(2, 2).set_config(1)];
-    let store = Store::new(deployment(), sets, StoreServices::fixture());
-    store.set_slot_pools(&all_slots_in(1, Some(0)));
+    let store = slow.start(StoreServices::fixture());
     grant(&store, 2);
     let stats = run_pass(store.relocator()).await;
     assert_eq!(stats.finished_slots.len(), usize::from(Slot::COUNT));

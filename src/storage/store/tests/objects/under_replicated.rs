@@ -22,7 +22,7 @@ async fn with_last_drive_stalled<T>(fixture: &Fixture, write: impl Future<Output
 fn depends_on(store: &Store, drive_indices: &[usize]) -> bool {
     store
         .healer()
-        .depends_on_drives(|_, drive_index| drive_indices.contains(&drive_index.into()))
+        .depends_on_drives(|drive_index| drive_indices.contains(&drive_index.into()))
 }
 
 /// Returns whether `k` is readable while the first two drives are offline.

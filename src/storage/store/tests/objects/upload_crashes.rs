@@ -9,11 +9,11 @@ use drive::{
     MetaWrite, RecordKey, RecordsRequest, Scan, ScanPage, ShardReader, ShardStager, Status,
     WatermarkUpdate,
 };
-use store::{Error, HealDepth, Part, SetConfig, Store, StoreServices};
+use store::{Error, HealDepth, Part, Store, StoreServices};
 use types::{DataId, SequenceNumber};
 
 use crate::fixture::{
-    Fixture, bucket, content, delete, deployment, get, grant, headers, key, put, quiesce,
+    Config, Fixture, bucket, content, delete, get, grant, headers, key, put, quiesce,
 };
 use crate::heal_scan::run_scan;
 use crate::uploads::{abort, complete, create, etag, files, now, part, parts, try_part, upload};
@@ -107,19 +107,18 @@ pub(crate) fn crashing_store(
     late: &[usize],
 ) -> (Store, Arc<AtomicUsize>) {
     let write_budget = Arc::new(AtomicUsize::new(writes));
-    let config = crashing_set(fixture, 0, &write_budget, late);
-    let store = Store::new(deployment(), vec![config], StoreServices::fixture());
+    let config = crashing_config(fixture, &write_budget, late);
+    let store = config.start(StoreServices::fixture());
     grant(&store, epoch);
     (store, write_budget)
 }
 
-/// Returns a set of crashing drives as a member of `pool`.
-pub(crate) fn crashing_set(
+/// Returns a configuration whose drives crash.
+pub(crate) fn crashing_config(
     fixture: &Fixture,
-    pool: u16,
     write_budget: &Arc<AtomicUsize>,
     late_commits: &[usize],
-) -> SetConfig {
+) -> Config {
     let wrap = |(drive_index, drive): (usize, &MemoryDrive)| {
         let drive = drive.clone();
         let write_budget = Arc::clone(write_budget);
@@ -130,9 +129,9 @@ pub(crate) fn crashing_set(
             late_commits,
         }) as Arc<dyn Drive>
     };
-    SetConfig {
+    Config {
         drives: fixture.drives.iter().enumerate().map(wrap).collect(),
-        ..fixture.set_config(pool)
+        ..fixture.config()
     }
 }
 

@@ -232,7 +232,7 @@ async fn expire(
 
 #[tokio::test(start_paused = true)]
 async fn sets_supply_their_share_of_a_page_of_uploads() {
-    let (store, drives) = crate::lists::store_with_sets(&[0; 8]);
+    let (store, drives) = crate::lists::store_with_sets(8);
     let mut created = Vec::new();
     for number in 0..1_000 {
         let name = format!("{}/{}", number % 3, number % 900);

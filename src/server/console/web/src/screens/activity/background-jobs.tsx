@@ -37,7 +37,7 @@ const PAUSE_EFFECTS: Record<string, string> = {
   "upload-expiry": "Abandoned multipart uploads keep using space.",
   rewrap: "Objects keep their old master keys.",
   "replication-scan": "Existing and failed versions are not replicated. New writes are.",
-  rebalance: "Rebalances and decommissions do not finish.",
+  relocation: "Drains, rebalances and changes of width do not finish.",
   parity: "Stored objects keep their parity, and extra parity keeps using space.",
   bulk: "Users' restores, and their deletions, copies and moves of folders, do not finish.",
 };

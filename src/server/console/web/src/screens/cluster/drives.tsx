@@ -7,8 +7,8 @@ import { DRIVE_STATES, POLLING, Usage } from "./status";
 /** Returns all drives, starting with those that need attention. */
 async function loadDrives(signal: AbortSignal) {
   const { sets } = await fetchFaultTolerance(signal);
-  const drives = sets.flatMap(({ pool, set, drives }) =>
-    drives.map((drive) => ({ ...drive, set: `Pool ${pool}, set ${set}` })),
+  const drives = sets.flatMap(({ set, drives }) =>
+    drives.map((drive) => ({ ...drive, set: `Set ${set}` })),
   );
   return drives.sort(
     (a, b) =>

@@ -4,7 +4,6 @@ import { Heal } from "./heal";
 import { Layout } from "./layout";
 import { Nodes } from "./nodes";
 import { Overview } from "./overview";
-import { Pools } from "./pools";
 import { Update } from "./update";
 import "./cluster.css";
 
@@ -14,7 +13,6 @@ const VIEWS = {
   drives: Drives,
   heal: Heal,
   layout: Layout,
-  pools: Pools,
   update: Update,
 };
 

@@ -8,6 +8,10 @@ import { PasswordDialog } from "../common/secrets";
 const TARGETS_HINT = "Nodes as host:port, or drives as URLs or paths, separated by spaces.";
 
 const SUMMARY_ROWS = [
+  {
+    name: "Erasure code (data+parity)",
+    format: ({ width, parity }: LayoutSummary) => `${width - parity}+${parity}`,
+  },
   { name: "Usable capacity", format: (summary: LayoutSummary) => formatBytes(summary.usableBytes) },
   ...(["nodes", "racks", "zones"] as const).map((level) => ({
     name: `Failed ${level} tolerated (reads/writes)`,
@@ -18,25 +22,34 @@ const SUMMARY_ROWS = [
 const splitWords = (text: string) => text.split(/\s+/).filter(Boolean);
 const toFlags = (flag: string, text: string) => splitWords(text).flatMap((word) => [flag, word]);
 
-export function layoutCommand(action: string, pool: number, ...words: (string | false)[]) {
-  return command("admin", "layout", action, ALIAS, "--pool", String(pool), ...words);
+export function layoutCommand(action: string, ...words: (string | false)[]) {
+  return command("admin", "layout", action, ALIAS, ...words);
 }
 
-export function AddDialog({ pool }: { pool: number }) {
+export function AddDialog() {
   const [drives, setDrives] = useState("");
   const [rack, setRack] = useState("");
   const [zone, setZone] = useState("");
   const [witness, setWitness] = useState(false);
+  const [address, setAddress] = useState("");
   const endpoints = splitWords(drives);
-  const flags = [...toFlags("--rack", rack), ...toFlags("--zone", zone), witness && "--witness"];
+  const flags = [
+    ...toFlags("--rack", rack),
+    ...toFlags("--zone", zone),
+    ...toFlags("--address", address),
+    witness && "--witness",
+  ];
   return (
     <PasswordDialog
       title="Add drives"
       submitLabel="Add"
       success="Drives registered"
-      command={layoutCommand("add", pool, ...flags, ...endpoints)}
+      command={layoutCommand("add", ...flags, ...endpoints)}
       onSubmit={(headers) =>
-        admin("POST", "layout/add", { headers, json: { pool, endpoints, rack, zone, witness } })
+        admin("POST", "layout/add", {
+          headers,
+          json: { endpoints, rack, zone, witness, address: address || undefined },
+        })
       }
     >
       <TextField
@@ -49,6 +62,13 @@ export function AddDialog({ pool }: { pool: number }) {
       />
       <TextField label="Rack" value={rack} onChange={setRack} />
       <TextField label="Zone" value={zone} onChange={setZone} />
+      <TextField
+        label="Address of this server"
+        value={address}
+        onChange={setAddress}
+        placeholder="node1:9000"
+        hint="Needed only to add nodes to a server that was started with local paths."
+      />
       <Checkbox
         label="Witness"
         checked={witness}
@@ -59,26 +79,18 @@ export function AddDialog({ pool }: { pool: number }) {
   );
 }
 
-export function RemoveDialog({
-  pool,
-  target,
-  force,
-}: {
-  pool: number;
-  target: string;
-  force: boolean;
-}) {
+export function RemoveDialog({ target, force }: { target: string; force: boolean }) {
   const props = {
     title: `Remove ${visible(target)}?`,
     submitLabel: "Remove",
     success: "Drive removed",
     danger: true,
-    command: layoutCommand("remove", pool, force && "--force", target),
+    command: layoutCommand("remove", force && "--force", target),
     onSubmit: (headers?: Record<string, string>) =>
       admin("POST", "layout/remove", {
         headers,
         query: { force },
-        json: { pool, targets: [target] },
+        json: { targets: [target] },
       }),
   };
   return force ? (
@@ -95,28 +107,26 @@ export function RemoveDialog({
   );
 }
 
-export function PlanDialog({
-  pool,
-  ...initial
-}: {
-  pool: number;
-  drain?: string;
-  undrain?: string;
-}) {
+export function PlanDialog(initial: { drain?: string; undrain?: string }) {
   const [drain, setDrain] = useState(initial.drain ?? "");
   const [undrain, setUndrain] = useState(initial.undrain ?? "");
   const [labels, setLabels] = useState("");
+  const [width, setWidth] = useState("");
+  const [parity, setParity] = useState("");
   const flags = [
     ...toFlags("--drain", drain),
     ...toFlags("--undrain", undrain),
     ...toFlags("--label", labels),
+    ...toFlags("--width", width),
+    ...toFlags("--parity", parity),
   ];
   const showPlan = async () => {
     const json = {
-      pool,
       drain: splitWords(drain),
       undrain: splitWords(undrain),
       labels: Object.fromEntries(splitWords(labels).map((word) => word.split("="))),
+      width: width ? Number(width) : undefined,
+      parity: parity ? Number(parity) : undefined,
     };
     const plan = await admin("POST", "layout/plan", { json });
     const force = plan.lowersTolerance;
@@ -128,7 +138,7 @@ export function PlanDialog({
         success="Plan applied"
         danger={force}
         typeToConfirm={force ? "lower tolerance" : undefined}
-        command={layoutCommand("apply", pool, ...flags, force && "--force")}
+        command={layoutCommand("apply", ...flags, force && "--force")}
         onSubmit={() => admin("POST", "layout/apply", { query: { force }, json })}
       >
         <Plan plan={plan} />
@@ -139,7 +149,7 @@ export function PlanDialog({
     <FormDialog
       title="Plan a change"
       submitLabel="Show plan"
-      command={layoutCommand("plan", pool, ...flags)}
+      command={layoutCommand("plan", ...flags)}
       onSubmit={showPlan}
     >
       <p>Every plan fills all online drives, including spare ones, in proportion to their size.</p>
@@ -152,6 +162,20 @@ export function PlanDialog({
         pattern="\s*([^\s=]+=[^\s=]*(\s+|$))*"
         hint="NODE=RACK or NODE=ZONE/RACK, separated by spaces."
       />
+      <TextField
+        label="New width"
+        value={width}
+        onChange={setWidth}
+        pattern="\d{1,2}"
+        hint="The number of drives that store each object, from 2 to 16. Changing it rewrites all data."
+      />
+      <TextField
+        label="Parity"
+        value={parity}
+        onChange={setParity}
+        pattern="\d"
+        hint="Only with a new width. Leave it empty for the configured or default parity."
+      />
     </FormDialog>
   );
 }
@@ -160,10 +184,17 @@ function Plan({ plan }: { plan: LayoutPlan }) {
   const percent = (100 * plan.bytesToMove) / Math.max(1, plan.storedBytes);
   return (
     <>
-      <p>
-        Moves {formatBytes(plan.bytesToMove)} in {plural(plan.moves, "position")}, which is{" "}
-        {percent.toFixed(1)}% of the data.
-      </p>
+      {plan.before.width === plan.after.width ? (
+        <p>
+          Moves {formatBytes(plan.bytesToMove)} in {plural(plan.moves, "position")}, which is{" "}
+          {percent.toFixed(1)}% of the data.
+        </p>
+      ) : (
+        <p>
+          Changes the width from {plan.before.width} to {plan.after.width}. All data is rewritten (
+          {formatBytes(plan.bytesToMove)} with parity).
+        </p>
+      )}
       {plan.warnings.map((warning) => (
         <Notice key={warning} tone="warning">
           {formatSentence(warning)}
@@ -174,7 +205,7 @@ function Plan({ plan }: { plan: LayoutPlan }) {
         rows={SUMMARY_ROWS}
         rowKey={(row) => row.name}
         columns={[
-          { header: `Pool ${plan.pool}`, cell: (row) => row.name },
+          { header: "Layout", cell: (row) => row.name },
           { header: "Before", cell: (row) => row.format(plan.before), align: "right" },
           { header: "After", cell: (row) => row.format(plan.after), align: "right" },
         ]}

@@ -31,38 +31,40 @@ const isRoot = () => session.value?.provider === "root";
 export function Layout() {
   return (
     <>
-      <Intro text="Add, drain and remove nodes and drives. Objects stay available while their data moves." />
+      <Intro text="Add, drain and remove nodes and drives, or change the width. Objects stay available while their data moves." />
       <Async query={useQuery(() => admin("GET", "layout/status"), [], POLLING)}>
-        {(pools) => pools.map((status) => <LayoutCard key={status.pool} status={status} />)}
+        {(status) => <LayoutCard status={status} />}
       </Async>
     </>
   );
 }
 
 function LayoutCard({ status }: { status: LayoutStatus }) {
-  const { pool, drives } = status;
+  const { drives, width, parity, widthChange } = status;
+  const canCancel = status.pendingMoves > 0 || (widthChange && !widthChange.cancelled);
   const mayChange = may("admin:Decommission");
   const cancel = () =>
     confirmAction({
       title: "Cancel the remaining moves?",
-      message: "Data that has moved stays where it is. Drives that are not empty yet stay in use.",
+      message:
+        widthChange && !widthChange.cancelled
+          ? `Objects that were rewritten return to width ${widthChange.previousWidth}.`
+          : "Data that has moved stays where it is. Drives that are not empty yet stay in use.",
       submitLabel: "Cancel moves",
       success: "Moves cancelled",
-      command: layoutCommand("cancel", pool),
-      onSubmit: () => admin("POST", "layout/cancel", { query: { pool } }),
+      command: layoutCommand("cancel"),
+      onSubmit: () => admin("POST", "layout/cancel"),
     });
   return (
     <Card
-      title={`Pool ${pool}`}
-      description={`Each object is stored on ${status.width} of ${plural(drives.length, "drive")}.`}
+      title={`${width - parity} data + ${parity} parity`}
+      description={`Each object is stored on ${width} of ${plural(drives.length, "drive")}.`}
       actions={
         mayChange && (
           <>
-            {status.pendingMoves > 0 && <Button onClick={cancel}>Cancel moves</Button>}
-            {isRoot() && (
-              <Button onClick={() => openDialog(<AddDialog pool={pool} />)}>Add drives</Button>
-            )}
-            <Button onClick={() => openDialog(<PlanDialog pool={pool} />)}>Plan a change</Button>
+            {canCancel && <Button onClick={cancel}>Cancel moves</Button>}
+            {isRoot() && <Button onClick={() => openDialog(<AddDialog />)}>Add drives</Button>}
+            <Button onClick={() => openDialog(<PlanDialog />)}>Plan a change</Button>
           </>
         )
       }
@@ -80,7 +82,7 @@ function LayoutCard({ status }: { status: LayoutStatus }) {
           </Notice>
         ))}
         <Table
-          label={`Drives of pool ${pool}`}
+          label="Drives"
           rows={drives}
           rowKey={(drive) => drive.endpoint}
           columns={[
@@ -112,7 +114,7 @@ function LayoutCard({ status }: { status: LayoutStatus }) {
               align: "right",
               optional: true,
             },
-            { header: "", cell: (drive) => mayChange && <DriveMenu pool={pool} drive={drive} /> },
+            { header: "", cell: (drive) => mayChange && <DriveMenu drive={drive} /> },
           ]}
         />
       </div>
@@ -123,6 +125,27 @@ function LayoutCard({ status }: { status: LayoutStatus }) {
 function Progress({ status }: { status: LayoutStatus }) {
   const { settled, pendingMoves, plannedMoves, plannedBytes, etaSeconds } = status;
   if (settled) return <Status tone="ok">Settled</Status>;
+  const eta = etaSeconds != null && `, about ${formatDuration(etaSeconds)}`;
+  if (status.widthChange) {
+    const { cancelled, previousWidth, pendingSlots, movedObjects, movedBytes, totalBytes } =
+      status.widthChange;
+    return (
+      <>
+        <Status tone="info">
+          {cancelled ? "Returning" : "Changing"} from width {previousWidth} to {status.width}
+        </Status>
+        <Meter
+          label="Rewritten data"
+          value={movedBytes}
+          max={Math.max(1, movedBytes, totalBytes)}
+        />
+        <p class="muted">
+          {plural(movedObjects, "object")} rewritten ({formatBytes(movedBytes)} of{" "}
+          {formatBytes(totalBytes)}), {plural(pendingSlots, "slot")} left{eta}
+        </p>
+      </>
+    );
+  }
   if (pendingMoves === 0) return <Status tone="warning">Waiting</Status>;
   const moved = Math.max(0, plannedMoves - pendingMoves);
   return (
@@ -131,7 +154,7 @@ function Progress({ status }: { status: LayoutStatus }) {
       <Meter label="Moved positions" value={moved} max={plannedMoves} />
       <p class="muted">
         {plural(pendingMoves, "position")} left
-        {etaSeconds != null && `, about ${formatDuration(etaSeconds)}`}
+        {eta}
       </p>
     </>
   );
@@ -143,14 +166,14 @@ function DriveStatus({ drive }: { drive: LayoutDrive }) {
   return <Status tone="danger">{drive.lost ? "Lost" : "Offline"}</Status>;
 }
 
-function DriveMenu({ pool, drive }: { pool: number; drive: LayoutDrive }) {
+function DriveMenu({ drive }: { drive: LayoutDrive }) {
   const { endpoint, node } = drive;
   const isDraining = drive.role === "draining" || drive.role === "drained";
   const isUnneeded = drive.safeToUnplug || drive.role === "spare" || drive.role === "witness";
   const plan = (edits: { drain?: string; undrain?: string }) => () =>
-    openDialog(<PlanDialog pool={pool} {...edits} />);
+    openDialog(<PlanDialog {...edits} />);
   const remove = (force: boolean) => () =>
-    openDialog(<RemoveDialog pool={pool} target={endpoint} force={force} />);
+    openDialog(<RemoveDialog target={endpoint} force={force} />);
   return (
     <Menu
       label={`Actions for ${visible(endpoint)}`}

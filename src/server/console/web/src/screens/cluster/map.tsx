@@ -83,9 +83,7 @@ function SetHeading({ set }: { set: MapSet }) {
     <div class="set-heading">
       <StoneRing stones={set.drives.map(driveStone)} size={72} />
       <div>
-        <strong>
-          Pool {set.pool}, set {set.set}
-        </strong>
+        <strong>Set {set.set}</strong>
         <div class="muted">
           {set.data} data + {set.parity} parity
         </div>

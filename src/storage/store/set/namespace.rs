@@ -1,16 +1,17 @@
-//! A pool: its drives and rows, and the in-memory state that its erasure sets share.
+//! A namespace: its drives and rows, and the in-memory state that its erasure sets share.
 
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::atomic::AtomicUsize;
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, Weak};
 
 use drive::{CommitWatermark, Drive, RecordKey, WatermarkUpdate};
 use erasure::Codec;
 
 use layout::{Layout, PositionState};
-use placement::StorageClasses;
+use placement::{ConfiguredParity, StorageClasses};
+use quorum::DriveMask;
 use tokio::time::Instant;
-use types::{DeploymentId, Epoch, Geometry, NodeId, Slot, SlotMask};
+use types::{DeploymentId, Epoch, Geometry, Slot, SlotMask};
 
 use crate::counters::Counters;
 use crate::encoding::buffers::InlineBudget;
@@ -19,10 +20,11 @@ use crate::record::data_ids::DataIdGenerator;
 use crate::set::backlog::Backlog;
 use crate::set::extra_parity::ExtraParity;
 use crate::set::file_check::FullFileCheck;
+use crate::set::gate::Drives;
 use crate::set::heal_queue::HealQueue;
 use crate::set::hedge::HedgeTimer;
 use crate::set::leaseholder::{Lease, Leaseholder};
-use crate::set::member::{Gate, Member};
+use crate::set::member::Member;
 use crate::set::position::Position;
 use crate::set::presumption::PresumptionDelay;
 use crate::set::rebuilt::RebuiltPosition;
@@ -32,7 +34,7 @@ use crate::set::services::StoreServices;
 use crate::set::slow_heals::SlowHeals;
 use crate::set::under_replicated::UnderReplicated;
 use crate::set::unhealed::UnhealedKeys;
-use crate::set::{BufferBudget, CommitSender, ErasureSet, SetConfig};
+use crate::set::{BufferBudget, CommitSender, ErasureSet};
 
 /// The read-ahead memory per partition for repairs, and again for verification. It must cover two
 /// windows on each of 16 drives.
@@ -40,22 +42,21 @@ const HEAL_READ_AHEAD_MIB: usize = 32;
 /// A drive stores the log positions of this many others.
 const PEERS_PER_DRIVE: usize = 16;
 
-/// The drives that one layout describes.
-pub(crate) struct Pool {
+/// The records that the rows of one width store.
+pub(crate) struct Namespace {
     pub(crate) deployment: DeploymentId,
-    /// The pool's number in the deployment.
+    /// The namespace's number in the deployment.
     pub(crate) id: u16,
-    /// The index among this process's pools. Nodes may be configured with different pools.
-    pub(crate) number: usize,
     pub(crate) rows: Arc<Rows>,
-    pub(crate) gate: Arc<Gate>,
+    all_drives: Arc<Drives>,
     /// The drives, by number.
     members: parking_lot::Mutex<Vec<Arc<Member>>>,
     /// The positions of each slot.
     positions: Vec<OnceLock<Arc<[Position]>>>,
-    /// The standard geometry at startup. It may be outdated, so use it only for values that all
-    /// geometries of the pool share, or as a performance hint.
+    /// The initial standard geometry. It may be outdated, so use it only for values that all
+    /// geometries of the namespace share, or as a performance hint.
     pub(crate) standard: Geometry,
+    default_parity: u8,
     /// The geometries of new objects.
     pub(crate) classes: parking_lot::RwLock<StorageClasses>,
     pub(crate) leaseholder: Leaseholder,
@@ -63,12 +64,12 @@ pub(crate) struct Pool {
     pub(crate) inline_budget: InlineBudget,
     pub(crate) data_ids: DataIdGenerator,
     pub(crate) heal_queue: HealQueue,
-    /// The pending queue entries, which all pools share.
+    /// The pending queue entries, which all namespaces share.
     pub(crate) backlog: Arc<Backlog>,
     pub(crate) under_replicated: UnderReplicated,
     pub(crate) unhealed: UnhealedKeys,
     pub(crate) extra_parity: parking_lot::Mutex<ExtraParity>,
-    /// When each key first failed to move to another pool because of damage.
+    /// When each key first failed to move to another namespace because of damage.
     pub(crate) unmovable_since: parking_lot::Mutex<HashMap<Arc<RecordKey>, Instant>>,
     pub(crate) full_file_check: FullFileCheck,
     pub(crate) rescan: RescanSlots,
@@ -81,13 +82,15 @@ pub(crate) struct Pool {
     /// the other.
     pub(crate) repair_budget: BufferBudget,
     pub(crate) verify_budget: BufferBudget,
-    /// Read-ahead memory for downloads, which all pools share.
+    /// Read-ahead memory for downloads, which all namespaces share.
     pub(crate) download_budget: BufferBudget,
     pub(crate) counters: Arc<Counters>,
     pub(crate) background_commits: CommitSender,
     pub(crate) services: Arc<StoreServices>,
-    /// The slots that are relocating out of this pool.
-    pub(crate) outgoing_slots: parking_lot::RwLock<SlotMask>,
+    /// See [`layout::Previous::given_up`].
+    pub(crate) given_up: parking_lot::RwLock<BTreeSet<u16>>,
+    /// The other namespace of the running or last change of width.
+    pub(crate) other: parking_lot::RwLock<Weak<Self>>,
     /// All relocating slots.
     pub(crate) relocating_slots: parking_lot::RwLock<SlotMask>,
     /// The number of response bodies that are being streamed.
@@ -96,8 +99,10 @@ pub(crate) struct Pool {
     codecs: parking_lot::Mutex<Vec<Codec>>,
 }
 
-/// Resources that all pools of a store share.
+/// Resources that all namespaces of a store share.
 pub(crate) struct SharedResources {
+    pub(crate) deployment: DeploymentId,
+    pub(crate) drives: Arc<Drives>,
     pub(crate) inline_budget: InlineBudget,
     pub(crate) backlog: Arc<Backlog>,
     pub(crate) download_budget: BufferBudget,
@@ -106,14 +111,14 @@ pub(crate) struct SharedResources {
     pub(crate) services: Arc<StoreServices>,
 }
 
-/// Some slots of a pool, which are scanned together.
+/// Some slots of a namespace, which are scanned together.
 #[derive(Clone)]
-pub(crate) struct PoolPart {
-    pub(crate) pool: Arc<Pool>,
+pub(crate) struct Partition {
+    pub(crate) namespace: Arc<Namespace>,
     pub(crate) slots: SlotMask,
 }
 
-impl PoolPart {
+impl Partition {
     /// Returns the number of slots that are in any of `parts`.
     pub(crate) fn count_slots(parts: &[Self]) -> usize {
         parts
@@ -123,59 +128,43 @@ impl PoolPart {
     }
 }
 
-impl From<&ErasureSet> for PoolPart {
+impl From<&ErasureSet> for Partition {
     fn from(set: &ErasureSet) -> Self {
         Self {
-            pool: Arc::clone(&set.pool),
+            namespace: Arc::clone(&set.namespace),
             slots: set.slot.into(),
         }
     }
 }
 
-impl Pool {
-    /// Creates a pool from its sets, of which there is at least one.
+impl Namespace {
+    /// Creates the namespace of a layout's rows.
     pub(crate) fn new(
-        number: usize,
-        sets: &[SetConfig],
+        layout: &Layout,
+        parity: ConfiguredParity,
         shared: &SharedResources,
         background_commits: CommitSender,
     ) -> Self {
-        let SetConfig {
-            deployment,
-            pool: id,
-            standard,
-            reduced,
-            membership,
-            ..
-        } = sets[0];
-        let local_node = shared.services.local_node;
-        let gate = Arc::new(Gate::new());
-        let mut members = Vec::new();
-        let mut nodes = Vec::new();
-        let drives = sets.iter().flat_map(|set| {
-            set.drives
-                .iter()
-                .enumerate()
-                .map(|(index, drive)| (drive, set.nodes.get(index)))
-        });
-        for (number, (drive, node)) in (0..).zip(drives) {
-            let member = Member::new(number, &gate);
-            member.attach(Arc::clone(drive));
-            members.push(Arc::new(member));
-            nodes.push(node.copied().or(local_node).map_or(0, NodeId::as_u64));
-        }
-        let layout = Layout::new(u8::try_from(standard.drives()).unwrap_or(u8::MAX), nodes);
-        let heal_mib = HEAL_READ_AHEAD_MIB * sets.len();
-        let pool = Self {
+        let (deployment, id) = (shared.deployment, layout.namespace);
+        let member = |number| Arc::new(Member::new(shared.drives.get(number), id));
+        let members = Vec::from_iter((0..).take(layout.drives.len()).map(member));
+        let classes = layout.classes(parity);
+        let heal_mib = HEAL_READ_AHEAD_MIB * usize::from(layout.partitions);
+        Self {
             deployment,
             id,
-            number,
-            rows: Arc::new(Rows::new(Table::new(&layout, &members, local_node, None))),
-            gate,
+            rows: Arc::new(Rows::new(Table::new(
+                layout,
+                &members,
+                shared.services.local_node,
+                None,
+            ))),
+            all_drives: Arc::clone(&shared.drives),
             hedge: HedgeTimer::new(members.len()),
             members: parking_lot::Mutex::new(members),
             positions: (0..Slot::COUNT).map(|_| OnceLock::new()).collect(),
-            outgoing_slots: parking_lot::RwLock::default(),
+            given_up: parking_lot::RwLock::default(),
+            other: parking_lot::RwLock::default(),
             relocating_slots: parking_lot::RwLock::default(),
             active_reads: AtomicUsize::new(0),
             md5: Arc::clone(&shared.md5),
@@ -198,13 +187,36 @@ impl Pool {
             download_budget: shared.download_budget.clone(),
             background_commits,
             services: Arc::clone(&shared.services),
-            standard,
-            classes: parking_lot::RwLock::new(StorageClasses { standard, reduced }),
-            leaseholder: Leaseholder::new(deployment, membership),
+            standard: classes.standard,
+            default_parity: layout.parity,
+            classes: parking_lot::RwLock::new(classes),
+            leaseholder: Leaseholder::new(deployment),
             codecs: parking_lot::Mutex::new(Vec::new()),
-        };
-        pool.merge_peer_log_positions();
-        pool
+        }
+    }
+
+    /// Sets the parity of new objects.
+    pub(crate) fn set_parity(&self, parity: ConfiguredParity) {
+        let width = u8::try_from(self.width()).unwrap_or(u8::MAX);
+        *self.classes.write() = parity.classes(width, self.default_parity);
+    }
+
+    /// Returns the positions that must show that a relocating slot has nothing left here. Drives that
+    /// were given up are omitted if a majority votes without them, which has every committed record.
+    pub(crate) fn positions_to_empty(&self, slot: Slot) -> DriveMask {
+        let (row, given_up) = (self.rows.row(slot), self.given_up.read());
+        let kept = row.select(|_, member| !given_up.contains(&member.number));
+        if kept.intersection(row.voters()).len() >= self.standard.write_quorum_min() {
+            kept
+        } else {
+            DriveMask::all(self.width())
+        }
+    }
+
+    /// Returns whether [`Self::positions_to_empty`] omits any. Heal needs all drives to remove what
+    /// interrupted writes have left, so the relocation must not wait for that.
+    pub(crate) fn has_given_up(&self, slot: Slot) -> bool {
+        self.positions_to_empty(slot).len() < self.width()
     }
 
     /// Returns the erasure set of a slot.
@@ -217,7 +229,7 @@ impl Pool {
         let drives =
             self.positions[slot.index()].get_or_init(|| (0..self.width()).map(position).collect());
         Arc::new(ErasureSet {
-            pool: Arc::clone(self),
+            namespace: Arc::clone(self),
             slot,
             drives: Arc::clone(drives),
         })
@@ -228,13 +240,13 @@ impl Pool {
         self.standard.drives()
     }
 
-    /// Returns the IDs of the pool's partitions: `pool << 16 | index`.
+    /// Returns the IDs of the namespace's partitions: `namespace << 16 | index`.
     pub(crate) fn partition_ids(&self) -> impl Iterator<Item = usize> + use<> {
         (usize::from(self.id) << 16..).take(self.rows.table().partitions)
     }
 
     /// Returns the partition with this index. Until positions move, it has the slots of one row.
-    pub(crate) fn partition(self: &Arc<Self>, index: usize) -> PoolPart {
+    pub(crate) fn partition(self: &Arc<Self>, index: usize) -> Partition {
         let slots = SlotMask::all()
             .iter()
             .skip(index)
@@ -242,9 +254,9 @@ impl Pool {
         self.part(slots.collect())
     }
 
-    pub(crate) fn part(self: &Arc<Self>, slots: SlotMask) -> PoolPart {
-        PoolPart {
-            pool: Arc::clone(self),
+    pub(crate) fn part(self: &Arc<Self>, slots: SlotMask) -> Partition {
+        Partition {
+            namespace: Arc::clone(self),
             slots,
         }
     }
@@ -253,18 +265,13 @@ impl Pool {
     pub(crate) fn member(&self, number: u16) -> Arc<Member> {
         let mut members = self.members.lock();
         let new = (0..=number).skip(members.len());
-        members.extend(new.map(|number| Arc::new(Member::new(number, &self.gate))));
+        members
+            .extend(new.map(|number| Arc::new(Member::new(self.all_drives.get(number), self.id))));
         Arc::clone(&members[usize::from(number)])
-    }
-
-    /// Returns all drives, including those that the layout does not name.
-    pub(crate) fn members(&self) -> Vec<Arc<Member>> {
-        self.members.lock().clone()
     }
 
     /// Sends all further requests to the drives that `layout` names.
     pub(crate) fn route_by(&self, layout: &Layout) {
-        self.gate.prepare(layout.revision);
         let members = Vec::from_iter(
             (0..)
                 .take(layout.drives.len())
@@ -294,10 +301,7 @@ impl Pool {
     /// Returns the number of drives with a position that is offline or rebuilding.
     pub(crate) fn non_voting_drives(&self) -> usize {
         let table = self.rows.table();
-        table
-            .holders()
-            .filter(|holder| !holder.member.is_voting() || !holder.arriving.is_empty())
-            .count()
+        table.holders().filter(|holder| !holder.is_voting()).count()
     }
 
     /// Records the slots that have too few online drives for a leaseholder to complete a record.
@@ -313,17 +317,6 @@ impl Pool {
             }
         }
         self.presumption_delay.observe(lacking);
-    }
-
-    /// Merges the log positions that the drives store about each other, so that they stay known if
-    /// the drive that stores them fails.
-    pub(crate) fn merge_peer_log_positions(&self) {
-        let members = self.members();
-        for (number, position) in members.iter().flat_map(|member| member.log_positions().1) {
-            if let Some(member) = members.get(usize::from(number)) {
-                member.record_log_position(position);
-            }
-        }
     }
 
     /// Sends each drive the watermarks and floors of its slots, and the log positions of some peers.
@@ -346,10 +339,10 @@ impl Pool {
             if watermarks.is_empty() && floors.is_empty() {
                 continue;
             }
-            // The drives that store a block's positions are spread over the pool, and so over nodes.
+            // The drives that store a block's positions are spread over the list, and so over nodes.
             let peers = blocks[(index + index / PEERS_PER_DRIVE) % blocks.len()].iter();
             let peer_positions = peers
-                .map(|peer| (peer.member.number, peer.member.known_log_position()))
+                .map(|peer| (peer.member.number, peer.member.drive.known_log_position()))
                 .collect();
             holder.member.mark_committed(WatermarkUpdate {
                 watermarks,

@@ -1,9 +1,7 @@
-//! `admin decommission` and `admin rebalance`: show, empty, abandon and rebalance pools.
-
-use std::io::{Write, stderr, stdin};
+//! `admin decommission` and `admin rebalance`: MinIO's names for changes of the layout.
 
 use admin_types::jobs::JobKind;
-use admin_types::pools::{AbandonPreview, PoolRebalance, PoolStatus, RebalanceStatus};
+use admin_types::pools::{PoolRebalance, PoolStatus, RebalanceStatus};
 use clap::{Args, ValueEnum};
 use http::Method;
 use s3_client::{AdminRequest, S3Client, parse_document};
@@ -23,25 +21,19 @@ pub(crate) struct DecommissionArgs {
     /// Server alias.
     alias: String,
     /// Pool number or pattern, as listed by `status`. MinIO accepts only the pattern.
-    #[arg(required_if_eq_any = [("action", "start"), ("action", "cancel"), ("action", "abandon")])]
+    #[arg(required_if_eq_any = [("action", "start"), ("action", "cancel")])]
     pool: Option<String>,
-    /// Abandon the pool without asking for confirmation.
-    #[arg(long)]
-    yes: bool,
 }
 
 #[derive(Clone, Copy, ValueEnum)]
 enum DecommissionAction {
-    /// Move all objects of a pool to the other pools, and stop writing to it.
+    /// Move all objects to the other pools, even if they tolerate fewer failures.
     Start,
     /// Show the state of the pools and the progress of relocations.
     Status,
     /// Cancel decommissioning and return a pool to service.
     #[value(alias = "stop")]
     Cancel,
-    /// Permanently give up a lost pool and all objects in it, so that listings and writes work
-    /// again. Prints what is lost and asks for confirmation. Needs the root credentials.
-    Abandon,
 }
 
 impl DecommissionArgs {
@@ -52,7 +44,6 @@ impl DecommissionArgs {
             DecommissionAction::Start => "pools/decommission",
             DecommissionAction::Cancel => "pools/cancel",
             DecommissionAction::Status => return print_status(&pool, &client, session).await,
-            DecommissionAction::Abandon => return abandon(&pool, self.yes, &client, session).await,
         };
         let request = AdminRequest::new(&client, Method::POST, path);
         request.query("pool", &pool).send().await?;
@@ -68,7 +59,7 @@ impl DecommissionArgs {
 
 /// Prints the status of `pool`, or of all pools if it is empty.
 async fn print_status(pool: &str, client: &S3Client, session: &Session) -> Result<(), Error> {
-    warn_if_paused(session, client, JobKind::Rebalance).await;
+    warn_if_paused(session, client, JobKind::Relocation).await;
     let request = AdminRequest::new(client, Method::GET, "pools/list");
     let mut is_found = pool.is_empty();
     for json in request.read_json::<Vec<Value>>().await? {
@@ -108,28 +99,6 @@ fn summarize(pool: PoolStatus) -> String {
     format!("pool {id} ({pattern}): {phase}, {free} of {total} free")
 }
 
-async fn abandon(
-    pool: &str,
-    is_confirmed: bool,
-    client: &S3Client,
-    session: &Session,
-) -> Result<(), Error> {
-    let request = |method| AdminRequest::new(client, method, "pools/abandon").query("pool", pool);
-    let (preview, json): (AbandonPreview, _) = request(Method::GET).read_document().await?;
-    session.output.print(json, preview.loss)?;
-    if !is_confirmed {
-        writeln!(stderr(), "Type `yes` to abandon pool {pool}:")?;
-        let mut response = String::new();
-        stdin().read_line(&mut response).map_err(Error::Input)?;
-        if response.trim() != "yes" {
-            let message = "not confirmed, so nothing was changed: type `yes`, or pass --yes";
-            return Err(Error::Usage(message.to_owned()));
-        }
-    }
-    request(Method::POST).send().await?;
-    print_status("", client, session).await
-}
-
 /// Arguments of `admin rebalance`.
 #[derive(Args)]
 pub(crate) struct RebalanceArgs {
@@ -141,11 +110,11 @@ pub(crate) struct RebalanceArgs {
 
 #[derive(Clone, Copy, ValueEnum)]
 enum RebalanceAction {
-    /// Spread objects over all pools by their space, including pools that tolerate fewer failures.
+    /// Fill all drives in proportion to their size, like `admin layout apply`.
     Start,
     /// Show the usage of each pool and the progress.
     Status,
-    /// Leave objects where they are until the next `start`.
+    /// Leave objects where they are until the next `start`. Refused during a drain or change of width.
     #[value(alias = "stop")]
     Cancel,
 }
@@ -157,7 +126,7 @@ impl RebalanceArgs {
             RebalanceAction::Start => ("rebalance/start", "started"),
             RebalanceAction::Cancel => ("rebalance/stop", "stopped"),
             RebalanceAction::Status => {
-                warn_if_paused(session, &client, JobKind::Rebalance).await;
+                warn_if_paused(session, &client, JobKind::Relocation).await;
                 let request = AdminRequest::new(&client, Method::GET, "rebalance/status");
                 let (status, json): (RebalanceStatus, _) = request.read_document().await?;
                 let lines: Vec<String> = status.pools.iter().map(format_rebalance).collect();
@@ -178,7 +147,6 @@ fn format_rebalance(pool: &PoolRebalance) -> String {
     let id = pool.id;
     let status = &pool.status;
     let used = pool.used * 100.0;
-    let objects = pool.progress.objects;
     let bytes = format_size(pool.progress.bytes);
-    format!("pool {id}: {status}, {used:.1}% used, moved {objects} objects ({bytes})")
+    format!("pool {id}: {status}, {used:.1}% used, moved {bytes}")
 }

@@ -1,4 +1,4 @@
-//! Parses command-line drive arguments into pools and erasure sets.
+//! Parses command-line drive arguments into groups of drives.
 
 use std::collections::HashSet;
 use std::ops::RangeInclusive;
@@ -9,65 +9,69 @@ use crate::error::Error;
 /// The set sizes to choose from.
 const SET_DRIVES: RangeInclusive<usize> = 2..=16;
 
-/// Drives that were added together, divided into sets.
+/// The drives of one pattern, or of adjacent plain paths.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Pool {
-    /// The command-line arguments that define the pool, separated by spaces.
-    pub arguments: String,
-    /// The drives of each set, in order. Never empty. Only the last set may be smaller.
-    pub sets: Vec<Vec<String>>,
+pub struct DriveGroup<D = String> {
+    /// The command-line arguments, separated by spaces.
+    pub args: String,
+    /// The drives, in order.
+    pub drives: Vec<D>,
+    /// The width of a layout over these drives alone, from 1 to 16.
+    pub width: u8,
+    /// Why the group cannot be part of a new deployment. It may still be part of an existing one.
+    pub problem: Option<Error>,
 }
 
-impl Pool {
-    /// Returns the number of drives per set, from 1 to 16.
-    pub fn set_drives(&self) -> usize {
-        self.sets.first().map_or(0, Vec::len)
-    }
-}
-
-/// Parses drive arguments into pools.
-///
-/// Each argument with ellipses is one pool. Plain paths together form the first pool. `set_drives`
-/// overrides the automatic set size.
+/// Parses drive arguments into groups. `set_drives` overrides the automatic width.
 ///
 /// # Errors
 ///
-/// Fails if an argument is empty or malformed, a plain path follows a pattern, a drive appears
-/// twice, or `set_drives` is out of range.
-pub fn parse_pools(arguments: &[String], set_drives: Option<usize>) -> Result<Vec<Pool>, Error> {
+/// Fails if an argument is empty or malformed, or a drive appears twice.
+pub fn parse_groups(
+    arguments: &[String],
+    set_drives: Option<usize>,
+) -> Result<Vec<DriveGroup>, Error> {
     if arguments.is_empty() {
         return Err(Error::NoDrives);
     }
     if arguments.iter().any(|argument| argument.trim().is_empty()) {
         return Err(Error::EmptyArgument);
     }
-    let is_pattern = |argument: &String| Pattern::is_pattern(argument);
-    let first_pattern = arguments.iter().position(is_pattern);
-    let (plain, patterns) = arguments.split_at(first_pattern.unwrap_or(arguments.len()));
-    if !patterns.iter().all(is_pattern) {
-        return Err(Error::MixedArguments);
-    }
-    let mut pools = Vec::new();
-    if !plain.is_empty() {
-        let joined = plain.join(" ");
-        // When a single-drive deployment is expanded, the requested set size applies only to the
-        // new pools.
-        let requested = set_drives.filter(|_| plain.len() > 1 || patterns.is_empty());
-        let size = choose_set_size(&joined, plain.len(), None, requested)?;
-        pools.push(split_into_sets(joined, plain, size));
-    }
-    for pattern in patterns {
-        pools.push(pool_from_pattern(pattern, set_drives)?);
+    let is_plain = |argument: &String| !Pattern::is_pattern(argument);
+    let mut groups = Vec::new();
+    for adjacent in arguments.chunk_by(|one, next| is_plain(one) && is_plain(next)) {
+        let args = adjacent.join(" ");
+        let (drives, leftmost) = if adjacent.iter().all(is_plain) {
+            (adjacent.to_vec(), None)
+        } else {
+            let pattern = Pattern::parse(&args)?;
+            (pattern.expand(), Some(pattern.leftmost_len()))
+        };
+        // Beside other groups, a single drive does not determine the width.
+        let requested = set_drives.filter(|_| drives.len() > 1 || arguments.len() == 1);
+        let width = choose_set_size(&args, drives.len(), leftmost, requested);
+        // A stray word on the command line must not become a drive.
+        let is_stray = leftmost.is_none() && !groups.is_empty();
+        let problem = is_stray
+            .then_some(Error::MixedArguments)
+            .or(width.clone().err());
+        let width = width.or_else(|_| choose_set_size(&args, drives.len(), leftmost, None))?;
+        groups.push(DriveGroup {
+            args,
+            drives,
+            width: u8::try_from(width).unwrap_or(u8::MAX),
+            problem,
+        });
     }
     let mut seen = HashSet::new();
-    for drive in pools.iter().flat_map(|pool| pool.sets.iter().flatten()) {
+    for drive in groups.iter().flat_map(|group| &group.drives) {
         if !seen.insert(drive.as_str()) {
             return Err(Error::Duplicate {
                 drive: drive.clone(),
             });
         }
     }
-    Ok(pools)
+    Ok(groups)
 }
 
 /// Returns the drives that `arguments` name, with all ellipses expanded.
@@ -78,39 +82,17 @@ pub fn parse_pools(arguments: &[String], set_drives: Option<usize>) -> Result<Ve
 pub fn expand_drives(arguments: &[String]) -> Result<Vec<String>, Error> {
     let mut drives = Vec::new();
     for argument in arguments.chunks(1) {
-        let pools = parse_pools(argument, None)?.into_iter();
-        drives.extend(pools.flat_map(|pool| pool.sets).flatten());
+        let groups = parse_groups(argument, None)?.into_iter();
+        drives.extend(groups.flat_map(|group| group.drives));
     }
     Ok(drives)
-}
-
-fn pool_from_pattern(argument: &str, set_drives: Option<usize>) -> Result<Pool, Error> {
-    let pattern = Pattern::parse(argument)?;
-    let size = choose_set_size(
-        argument,
-        pattern.drive_count(),
-        Some(pattern.leftmost_len()),
-        set_drives,
-    )?;
-    Ok(split_into_sets(
-        argument.to_owned(),
-        &pattern.expand(),
-        size,
-    ))
-}
-
-fn split_into_sets(arguments: String, drives: &[String], set_drives: usize) -> Pool {
-    Pool {
-        arguments,
-        sets: drives.chunks(set_drives).map(<[String]>::to_vec).collect(),
-    }
 }
 
 /// Validates the `requested` set size, or chooses the largest one that divides `drives`.
 ///
 /// A chosen size is also a multiple or divisor of the leftmost range's length, so that all hosts of
 /// a set contribute equally many drives. A single drive forms a set of one. If there is no such
-/// size, the largest is chosen, and the last set is partial.
+/// size, the largest is chosen.
 fn choose_set_size(
     argument: &str,
     drives: usize,
@@ -145,13 +127,18 @@ fn choose_set_size(
 mod tests {
     use super::*;
 
-    fn read(line: &str, set_drives: Option<usize>) -> Result<Vec<Pool>, Error> {
+    fn read(line: &str, set_drives: Option<usize>) -> Result<Vec<DriveGroup>, Error> {
         let arguments: Vec<_> = line.split_whitespace().map(str::to_owned).collect();
-        parse_pools(&arguments, set_drives)
+        let groups = parse_groups(&arguments, set_drives)?;
+        let problem = groups.iter().find_map(|group| group.problem.clone());
+        problem.map_or(Ok(groups), Err)
     }
 
     fn shape(line: &str, set_drives: Option<usize>) -> Vec<(usize, usize)> {
-        let shape = |pool: &Pool| (pool.sets.len(), pool.set_drives());
+        let shape = |group: &DriveGroup| {
+            let width = usize::from(group.width);
+            (group.drives.len().div_ceil(width), width)
+        };
         read(line, set_drives).unwrap().iter().map(shape).collect()
     }
 
@@ -162,7 +149,7 @@ mod tests {
             (
                 "/b{1...4} /a",
                 None,
-                "a plain drive path follows a {1...n} pattern: put plain paths first, and write each added pool as a pattern such as /data{1...4}",
+                "a plain drive path follows a {1...n} pattern: put plain paths first, and write each further group as a pattern such as /data{1...4}",
             ),
             ("/a /b /a", None, "drive \"/a\" is named twice"),
             ("/a{1...4} /a{4...7}", None, "drive \"/a4\" is named twice"),
@@ -187,11 +174,6 @@ mod tests {
                 "8 drives of \"/d{1...8}\" cannot form sets of 1 drives",
             ),
             (
-                "/d{1... /d1",
-                None,
-                "a plain drive path follows a {1...n} pattern: put plain paths first, and write each added pool as a pattern such as /data{1...4}",
-            ),
-            (
                 "/d{1...",
                 None,
                 "invalid ellipsis in \"/d{1...\": write {first...last}, decimal or hexadecimal",
@@ -205,7 +187,7 @@ mod tests {
             );
         }
         assert_eq!(
-            parse_pools(&[" ".to_owned()], None),
+            parse_groups(&[" ".to_owned()], None),
             Err(Error::EmptyArgument)
         );
     }
@@ -256,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn every_argument_with_ellipses_is_a_pool() {
+    fn every_argument_with_ellipses_is_a_group() {
         assert_eq!(
             shape("/a{1...4} /b{1...16} /c{1...32}", None),
             [(1, 4), (1, 16), (2, 16)]
@@ -264,20 +246,14 @@ mod tests {
     }
 
     #[test]
-    fn plain_paths_before_patterns_are_the_first_pool() {
+    fn plain_paths_before_patterns_are_the_first_group() {
         assert_eq!(shape("/data /new{1...8}", Some(4)), [(1, 1), (2, 4)]);
         assert_eq!(shape("/a /b /new{1...4}", None), [(1, 2), (1, 4)]);
     }
 
     #[test]
-    fn sets_consist_of_adjacent_drives() {
-        let pools = read("h{1...2}/d{1...4}", Some(4)).unwrap();
-        assert_eq!(
-            pools[0].sets,
-            [
-                ["h1/d1", "h2/d1", "h1/d2", "h2/d2"],
-                ["h1/d3", "h2/d3", "h1/d4", "h2/d4"]
-            ]
-        );
+    fn adjacent_drives_alternate_between_hosts() {
+        let groups = read("h{1...2}/d{1...2}", None).unwrap();
+        assert_eq!(groups[0].drives, ["h1/d1", "h2/d1", "h1/d2", "h2/d2"]);
     }
 }

@@ -1,0 +1,453 @@
+//! Changes the registry when the nodes have been restarted with other drive arguments, as MinIO's
+//! procedures for expansion and decommissioning prescribe (decision 0104).
+//!
+//! Each node gossips how its arguments differ from the registry. The leader acts only on what all
+//! live nodes agree on, so that a mistake on one node changes nothing.
+
+use std::collections::BTreeSet;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use cluster_state::State;
+use futures_util::future::BoxFuture;
+use layout::{DriveRole, Edits, Labels, Layout};
+use serde::{Deserialize, Serialize};
+use tokio::time::{Instant, sleep};
+
+use crate::cluster::registry::{Arguments, Registry, short_hash};
+use crate::cluster::registry_admin::{
+    commit_additions, is_group_drained, live_peers, read_registry, remove_drives,
+};
+use crate::cluster::registry_sync::commit_registry;
+use crate::drives::initial_layout::default_code;
+use crate::drives::status::counts_toward_quorum;
+use crate::layout_planning::{PlanningError, apply_edits};
+use crate::local_node::LocalNode;
+
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The delay after a failed plan. Each attempt measures all slots.
+const PLAN_RETRY_INTERVAL: Duration = Duration::from_secs(5);
+
+/// How a node's arguments differ from the registry.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Summary {
+    /// The version of that registry.
+    version: (u64, u64),
+    /// A hash of the addresses and paths that the node uses for the registered drives.
+    endpoints: String,
+    /// A hash of the unregistered drives to add, if there are any.
+    additions: Option<String>,
+    /// The drained and removed drives that the arguments no longer name.
+    omitted: BTreeSet<u16>,
+}
+
+impl Summary {
+    pub(crate) fn new(arguments: &Arguments, registry: &Registry, layout: &Layout) -> Self {
+        let (named, unknown) = arguments.look_up(registry);
+        let groups = registry.groups.iter().filter(|group| group.is_argument);
+        let unnamed = &groups.flat_map(|group| &group.drives).copied().collect() - &named;
+        // Unknown names beside missing ones are more likely a mistake than new hardware.
+        let is_complete = !unnamed
+            .iter()
+            .any(|drive| has_role(layout, *drive, DriveRole::Active));
+        let additions = serde_json::to_string(&unknown)
+            .ok()
+            .filter(|_| is_complete && !unknown.is_empty());
+        let drained = unnamed
+            .into_iter()
+            .filter(|drive| layout.is_drained(*drive));
+        let removed = registry
+            .removed_drives
+            .difference(&named)
+            .copied()
+            .filter(|drive| registry.path_of(*drive) != Some(Path::new("")));
+        Self {
+            version: registry.version(),
+            endpoints: short_hash(&arguments.rename(registry).to_json()),
+            additions: additions.as_deref().map(short_hash),
+            omitted: drained.chain(removed).collect(),
+        }
+    }
+
+    /// Returns what this summary has in common with those of all live `peers`. Returns `None` if
+    /// they differ on the registered drives, or are no majority of the `nodes`.
+    fn agreed<'a>(
+        mut self,
+        peers: impl ExactSizeIterator<Item = &'a Self>,
+        nodes: usize,
+    ) -> Option<Self> {
+        if 2 * (peers.len() + 1) <= nodes {
+            return None;
+        }
+        for peer in peers {
+            if peer.endpoints != self.endpoints {
+                return None;
+            }
+            self.additions
+                .take_if(|own| peer.additions.as_ref() != Some(own));
+            self.omitted = &self.omitted & &peer.omitted;
+        }
+        Some(self)
+    }
+}
+
+fn has_role(layout: &Layout, drive: u16, role: DriveRole) -> bool {
+    layout
+        .drive(drive)
+        .is_some_and(|entry| entry.role == role && !entry.is_lost)
+}
+
+/// Returns the edits that fill the spare drives. A layout without parity also gets the `width` of
+/// their group, because more drives would only make a loss more likely.
+fn automatic_edits(layout: &Layout, width: u8) -> Edits {
+    let usable = layout
+        .drives
+        .iter()
+        .filter(|entry| matches!(entry.role, DriveRole::Active | DriveRole::Spare));
+    let code = default_code(width, &Vec::from_iter(usable.map(|entry| entry.node)));
+    Edits {
+        geometry: (layout.parity == 0 && width > layout.width)
+            .then(|| code.geometry(<_>::default())),
+        ..Edits::default()
+    }
+}
+
+/// A condition that is logged once for as long as it lasts.
+#[derive(PartialEq)]
+enum Notice {
+    DifferentEndpoints {
+        peer: String,
+    },
+    RemovedArgument {
+        path: String,
+    },
+    IncompleteArguments {
+        first: String,
+    },
+    Unregistered {
+        first: String,
+        nodes: String,
+    },
+    AwaitingDrive {
+        drive: String,
+    },
+    Failed {
+        operation: &'static str,
+        error: String,
+    },
+}
+
+impl Notice {
+    fn log(&self) {
+        match self {
+            Self::DifferentEndpoints { peer } => tracing::warn!(
+                peer,
+                "peer was started with different addresses or paths for the drives than this node"
+            ),
+            Self::RemovedArgument { path } => tracing::warn!(
+                path,
+                "ignoring drive arguments that name removed drives; omit them, or run `sarsen admin layout add`"
+            ),
+            Self::IncompleteArguments { first } => tracing::warn!(
+                first,
+                "ignoring drive arguments that are not registered, because drives in use are omitted; list those too, or run `sarsen admin layout add`"
+            ),
+            Self::Unregistered { first, nodes } => tracing::warn!(
+                first,
+                nodes,
+                "new drives are not registered until these nodes are restarted with the same arguments"
+            ),
+            Self::AwaitingDrive { drive } => {
+                tracing::info!(drive, "new drives receive data when all of them are online")
+            }
+            Self::Failed { operation, error } => {
+                tracing::warn!(error, "failed to {operation}; will retry")
+            }
+        }
+    }
+}
+
+/// Registers and fills appended drives, removes omitted groups that are drained, and records
+/// changed addresses. Never returns.
+pub fn follow_arguments(node: Arc<LocalNode>) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
+        let mut sync = ArgumentSync {
+            node: &node,
+            notices: Vec::new(),
+            failed_plan: None,
+        };
+        loop {
+            let logged = std::mem::take(&mut sync.notices);
+            sync.step().await;
+            sync.notices
+                .iter()
+                .filter(|notice| !logged.contains(notice))
+                .for_each(Notice::log);
+            sleep(POLL_INTERVAL).await;
+        }
+    })
+}
+
+struct ArgumentSync<'a> {
+    node: &'a LocalNode,
+    /// The conditions that the current step has found.
+    notices: Vec<Notice>,
+    /// The time and error of the last plan, if it failed.
+    failed_plan: Option<(Instant, String)>,
+}
+
+impl ArgumentSync<'_> {
+    async fn step(&mut self) {
+        let LocalNode {
+            topology,
+            cluster_state,
+            ..
+        } = self.node;
+        let state = cluster_state.view();
+        let Ok(registry) = read_registry(self.node, &state) else {
+            return;
+        };
+        // Drained nodes keep their old arguments until they are switched off.
+        let mut nodes = topology.nodes();
+        nodes.retain(|node| !state.is_node_unused(node.as_u64()));
+        let peers = live_peers(self.node).filter(|peer| nodes.contains(&peer.node));
+        let peers = Vec::from_iter(peers.map(|peer| {
+            (
+                peer.status.address,
+                serde_json::from_str(&peer.status.arguments).unwrap_or_default(),
+            )
+        }));
+        let own = Summary::new(&topology.arguments, &registry, &state.layout);
+        self.note_differences(&registry, &own, &peers);
+        if !cluster_state.is_leader() || cluster_state.is_read_only() || state.may_lack_drives() {
+            return;
+        }
+        if let Some(agreed) = own.agreed(peers.iter().map(|(_, summary)| summary), nodes.len()) {
+            self.apply(&state, &registry, &agreed).await;
+        }
+        if registry.groups.iter().any(|group| group.awaits_plan)
+            && cluster_state.view().registry == state.registry
+        {
+            self.fill_new_drives(&state, registry).await;
+        }
+    }
+
+    fn note_differences(
+        &mut self,
+        registry: &Registry,
+        own: &Summary,
+        peers: &[(String, Summary)],
+    ) {
+        let mut disagreeing = Vec::new();
+        for (peer, summary) in peers
+            .iter()
+            .filter(|(_, summary)| summary.version == own.version)
+        {
+            if summary.endpoints != own.endpoints {
+                self.notices
+                    .push(Notice::DifferentEndpoints { peer: peer.clone() });
+            }
+            if summary.additions != own.additions {
+                disagreeing.push(&**peer);
+            }
+        }
+        let (named, unknown) = self.node.topology.arguments.look_up(registry);
+        if let Some(path) = named
+            .intersection(&registry.removed_drives)
+            .find_map(|drive| registry.path_of(*drive))
+        {
+            self.notices.push(Notice::RemovedArgument {
+                path: path.display().to_string(),
+            });
+        }
+        if let Some((address, path)) = unknown.first() {
+            let first = format!("{address}{}", path.display());
+            if own.additions.is_none() {
+                self.notices.push(Notice::IncompleteArguments { first });
+            } else if !disagreeing.is_empty() {
+                self.notices.push(Notice::Unregistered {
+                    first,
+                    nodes: disagreeing.join(", "),
+                });
+            }
+        }
+    }
+
+    fn note_failure(&mut self, operation: &'static str, error: String) {
+        self.notices.push(Notice::Failed { operation, error });
+    }
+
+    /// Makes at most one of the changes that the nodes agree on.
+    async fn apply(&mut self, state: &State, registry: &Registry, agreed: &Summary) {
+        let node = self.node;
+        let mut next = node.topology.arguments.rename(registry);
+        next.name_groups(&node.topology.arguments.groups);
+        for drive in agreed.omitted.intersection(&registry.removed_drives) {
+            next.set_path(*drive, Path::new(""));
+        }
+        if next != *registry {
+            next.revision += 1;
+            return commit_registry(&node.cluster_state, state, &next).await;
+        }
+        if agreed.additions.is_some() {
+            match self.register(state, registry).await {
+                Ok(()) => return tracing::warn!("registered the new drives in the arguments"),
+                Err(error) => self.note_failure("register the new drives in the arguments", error),
+            }
+        }
+        for group in &registry.groups {
+            if group.drives.is_subset(&agreed.omitted) && is_group_drained(node, group) {
+                match remove_drives(node, &group.drives, false).await {
+                    Ok(()) => {
+                        return tracing::warn!(
+                            drives = group.args,
+                            "removed drained drives that the arguments no longer name"
+                        );
+                    }
+                    Err(error) => self.note_failure("remove drained drives", error.to_string()),
+                }
+            }
+        }
+    }
+
+    async fn register(&self, state: &State, registry: &Registry) -> Result<(), String> {
+        let next = registry.with_appended(&self.node.topology.arguments.groups)?;
+        let committed = commit_additions(
+            self.node,
+            state,
+            &next,
+            &Labels::default(),
+            DriveRole::Spare,
+        )
+        .await;
+        committed.map_err(|error| error.to_string())
+    }
+
+    /// Applies the plan that some groups await, once their drives are online.
+    async fn fill_new_drives(&mut self, state: &State, mut registry: Registry) {
+        let LocalNode {
+            topology,
+            cluster_state,
+            ..
+        } = self.node;
+        let groups = || registry.groups.iter().filter(|group| group.awaits_plan);
+        let spares = groups()
+            .flat_map(|group| &group.drives)
+            .copied()
+            .filter(|drive| has_role(&state.layout, *drive, DriveRole::Spare));
+        let spares = BTreeSet::from_iter(spares);
+        let online = self
+            .node
+            .drive_reports()
+            .into_iter()
+            .filter(counts_toward_quorum)
+            .map(|report| report.number);
+        if let Some(offline) = spares.difference(&online.collect()).next() {
+            let drive = topology
+                .drive(*offline)
+                .map(|handle| topology.endpoint(handle))
+                .unwrap_or_default();
+            return self.notices.push(Notice::AwaitingDrive { drive });
+        }
+        let width = groups().map(|group| group.width).max().unwrap_or(0);
+        if !spares.is_empty()
+            && let Err(error) = self.plan(automatic_edits(&state.layout, width)).await
+        {
+            return self.note_failure("plan the use of the new drives", error);
+        }
+        registry
+            .groups
+            .iter_mut()
+            .for_each(|group| group.awaits_plan = false);
+        registry.revision += 1;
+        commit_registry(cluster_state, state, &registry).await;
+    }
+
+    /// Applies `edits`, unless they lower the fault tolerance. Fails if it should be called again.
+    async fn plan(&mut self, edits: Edits) -> Result<(), String> {
+        self.failed_plan
+            .take_if(|(at, _)| at.elapsed() >= PLAN_RETRY_INTERVAL);
+        if self.failed_plan.is_none() {
+            match apply_edits(self.node, edits).await {
+                Ok(()) => tracing::info!("moving data to the new drives"),
+                Err(PlanningError::LowersTolerance) => tracing::warn!(
+                    "the new drives stay spares, because using them would lower the fault tolerance; see `sarsen admin layout plan`"
+                ),
+                Err(error) => self.failed_plan = Some((Instant::now(), error.to_string())),
+            }
+        }
+        self.failed_plan
+            .clone()
+            .map_or(Ok(()), |(_, error)| Err(error))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use layout::DriveEntry;
+
+    use super::*;
+    use crate::cluster::registry::tests::{interpret, seeded};
+
+    const USED: &str = "http://{a...c}/d";
+    const DRAINED: &str = "http://{d...e}/d";
+    const NEW: &str = "http://n{1...2}/d";
+
+    fn agree(nodes: &[&[&str]]) -> Option<Summary> {
+        let registry = seeded(&format!("{USED} {DRAINED}"));
+        let mut layout = Layout::new(3, 1, 1..=3);
+        layout.drives.resize(
+            5,
+            DriveEntry {
+                role: DriveRole::Draining,
+                ..DriveEntry::default()
+            },
+        );
+        let all =
+            Vec::from_iter(nodes.iter().map(|line| {
+                Summary::new(&interpret(&registry, &line.join(" ")), &registry, &layout)
+            }));
+        all[0].clone().agreed(all[1..].iter(), 3)
+    }
+
+    #[test]
+    fn drives_are_added_only_if_all_live_nodes_name_them_beside_the_used_ones() {
+        let adds =
+            |nodes: &[&[&str]]| agree(nodes).is_some_and(|agreed| agreed.additions.is_some());
+        assert!(adds(&[&[USED, NEW], &[NEW, USED, DRAINED]]));
+        assert!(!adds(&[&[USED, NEW]]), "no majority");
+        assert!(!adds(&[&[USED, NEW], &[USED, NEW], &[USED]]));
+        assert!(!adds(&[&[USED, NEW], &[USED, "http://n{1...2}/typo"]]));
+        assert!(!adds(&[&[DRAINED, NEW], &[DRAINED, NEW]]));
+    }
+
+    #[test]
+    fn only_drained_drives_that_no_live_node_names_count_as_omitted() {
+        let omitted = |nodes: &[&[&str]]| agree(nodes).unwrap().omitted;
+        assert_eq!(omitted(&[&[USED], &[USED]]), [3, 4].into());
+        assert!(omitted(&[&[USED], &[USED, DRAINED]]).is_empty());
+        assert!(omitted(&[&[DRAINED], &[DRAINED]]).is_empty());
+    }
+
+    #[test]
+    fn nothing_is_agreed_during_a_change_of_address() {
+        assert_eq!(
+            agree(&[&[USED], &["http://a/d http://x/d http://c/d"]]),
+            None
+        );
+    }
+
+    #[test]
+    fn only_a_layout_without_parity_is_widened_automatically() {
+        let code = |width, parity, group| {
+            automatic_edits(&Layout::new(width, parity, [1; 6]), group)
+                .geometry
+                .map(|code| (code.data(), code.parity()))
+        };
+        assert_eq!(
+            [code(1, 0, 4), code(1, 0, 1), code(2, 1, 4)],
+            [Some((2, 2)), None, None]
+        );
+    }
+}

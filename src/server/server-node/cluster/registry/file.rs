@@ -1,0 +1,90 @@
+//! The copies of the registry that a node reads before it opens its drives.
+
+use std::collections::BTreeMap;
+use std::path::{Path, PathBuf};
+
+use drive::{BootstrapFile, Identity, inspect};
+use sha2::{Digest, Sha256};
+
+use super::Registry;
+use crate::drives::discovery::{INSPECT_TIMEOUT, drive_format, run_parallel};
+
+/// The start of a registry file. The checksum follows, and then the other JSON members.
+const FILE_PREFIX: &str = "{\"check\":\"";
+
+/// The registries and drive identities in some directories.
+#[derive(Default)]
+pub(crate) struct LocalCopies {
+    pub(crate) registries: Vec<Registry>,
+    pub(crate) identities: BTreeMap<PathBuf, Identity>,
+    /// The number of directories that timed out.
+    pub(crate) hung: usize,
+}
+
+impl LocalCopies {
+    /// Reads the directories in parallel. Blocks, with a timeout.
+    pub(crate) fn read<'a>(paths: impl Iterator<Item = &'a PathBuf>) -> Self {
+        let reads = paths.cloned().map(|path| {
+            move || {
+                let file = BootstrapFile::Registry.read(&path).ok().flatten();
+                let identity =
+                    drive_format(&inspect(&path)).map(|drive| (path, drive.identity.clone()));
+                (file.and_then(|file| decode_registry_file(&file)), identity)
+            }
+        });
+        let mut copies = Self::default();
+        for result in run_parallel(reads.collect(), INSPECT_TIMEOUT) {
+            copies.hung += usize::from(result.is_none());
+            let (registry, identity) = result.unwrap_or_default();
+            copies.registries.extend(registry);
+            copies.identities.extend(identity);
+        }
+        copies
+    }
+
+    /// Returns the newest registry of the `preferred` deployment, or else of the most common one.
+    pub(crate) fn newest(&self, preferred: Option<&str>) -> Option<&Registry> {
+        self.registries.iter().max_by_key(|registry| {
+            let same = self
+                .registries
+                .iter()
+                .filter(|other| other.deployment == registry.deployment);
+            (
+                preferred == Some(&registry.deployment),
+                same.count(),
+                registry.version(),
+            )
+        })
+    }
+}
+
+/// Returns the first eight bytes of the SHA-256 hash in hexadecimal.
+pub(crate) fn short_hash(text: &str) -> String {
+    hex::encode(&Sha256::digest(text)[..8])
+}
+
+/// Writes a JSON registry to one directory, and returns whether that succeeded. Blocks.
+pub(crate) fn write_registry(path: &Path, text: &str) -> bool {
+    let written = BootstrapFile::Registry.write(path, &encode_registry_file(text));
+    if let Err(error) = &written {
+        tracing::warn!(path = %path.display(), %error, "failed to write the cluster registry");
+    }
+    written.is_ok()
+}
+
+/// Adds a checksum member to a JSON registry, for storage on a drive.
+pub(super) fn encode_registry_file(text: &str) -> Vec<u8> {
+    let members = text.strip_prefix('{').unwrap_or(text);
+    let check = short_hash(members);
+    format!("{FILE_PREFIX}{check}\",{members}").into_bytes()
+}
+
+/// Parses a registry file, or returns `None` if it is damaged.
+pub(super) fn decode_registry_file(file: &[u8]) -> Option<Registry> {
+    let file = str::from_utf8(file).ok()?;
+    let (_, members) = file.strip_prefix(FILE_PREFIX)?.split_once("\",")?;
+    if encode_registry_file(members) != file.as_bytes() {
+        return None;
+    }
+    Registry::parse(file)
+}

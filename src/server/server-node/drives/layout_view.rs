@@ -1,0 +1,116 @@
+//! Joins the rows of the layout with the handles of its drives.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use cluster_state::{ChangeToken, Shared, State};
+use drive::{Drive, Status};
+use layout::Layout;
+use parking_lot::Mutex;
+use placement::{ConfiguredParity, StorageClasses};
+
+use crate::drives::discovery::Topology;
+use crate::drives::drive_handle::DriveHandle;
+use crate::drives::rows::{DistinctRow, LayoutRows, drives_to_read};
+
+/// The rows of the last layout, so that a probe does not derive them again.
+#[derive(Default)]
+pub(crate) struct RowCache(Mutex<Option<(CacheKey, Arc<LayoutRows>)>>);
+
+type CacheKey = (ChangeToken<Layout>, ConfiguredParity);
+
+impl RowCache {
+    fn get(&self, layout: &Shared<Layout>, parity: ConfiguredParity) -> Arc<LayoutRows> {
+        let key = (layout.change_token(), parity);
+        if let Some((_, rows)) = self.0.lock().as_ref().filter(|cached| cached.0 == key) {
+            return Arc::clone(rows);
+        }
+        let rows = Arc::new(LayoutRows::new(layout, parity));
+        *self.0.lock() = Some((key, Arc::clone(&rows)));
+        rows
+    }
+}
+
+/// The rows and drives of the deployment.
+pub struct LayoutView {
+    /// The erasure geometry of each storage class at the current width.
+    pub classes: StorageClasses,
+    /// The rows.
+    pub rows: Arc<LayoutRows>,
+    handles: BTreeMap<u16, Arc<DriveHandle>>,
+}
+
+impl Topology {
+    /// Returns the layout in `state`, with the handles of its drives.
+    pub fn layout_view(&self, state: &State, parity: ConfiguredParity) -> LayoutView {
+        LayoutView {
+            classes: state.layout.classes(parity),
+            rows: self.row_cache.get(&state.layout, parity),
+            handles: self
+                .handles()
+                .map(|handle| (handle.number(), Arc::clone(handle)))
+                .collect(),
+        }
+    }
+}
+
+impl LayoutView {
+    /// Returns the drives that have not been removed, with their numbers.
+    pub fn drives(&self) -> impl Iterator<Item = (u16, &DriveHandle)> {
+        self.handles
+            .iter()
+            .map(|(drive, handle)| (*drive, &**handle))
+    }
+
+    /// Returns the drives that are expected to be online.
+    pub fn undrained_drives(&self) -> impl Iterator<Item = (u16, &DriveHandle)> {
+        self.drives()
+            .filter(|(drive, _)| !self.rows.is_drained(*drive))
+    }
+
+    /// Returns the status of each drive, by number.
+    pub(crate) fn statuses(&self, status: impl Fn(&DriveHandle) -> Status) -> Vec<Status> {
+        index_by_number(self.drives().map(|(drive, handle)| (drive, status(handle))))
+    }
+
+    /// Returns whether every row can be read.
+    pub(crate) fn is_readable(&self) -> bool {
+        self.can_read(self.rows.iter(), None)
+    }
+
+    /// Returns whether every row of a drive can be read without it.
+    pub(crate) fn can_rebuild(&self, drive: u16) -> bool {
+        let rows = self
+            .rows
+            .iter()
+            .filter(|row| row.drives().any(|member| member == drive));
+        self.can_read(rows, Some(drive))
+    }
+
+    fn can_read<'a>(
+        &self,
+        mut rows: impl Iterator<Item = &'a DistinctRow>,
+        without: Option<u16>,
+    ) -> bool {
+        let statuses = self.statuses(DriveHandle::status);
+        let votes = |drive| {
+            let status = statuses.get(usize::from(drive));
+            Some(drive) != without
+                && matches!(
+                    status,
+                    Some(Status::Online | Status::Full | Status::ReadOnly)
+                )
+        };
+        rows.all(|row| row.count_voters(votes) >= drives_to_read(row.geometry))
+    }
+}
+
+/// Lists statuses that are ordered by drive number, and marks the gaps as offline.
+fn index_by_number(drives: impl Iterator<Item = (u16, Status)>) -> Vec<Status> {
+    let mut statuses = Vec::new();
+    for (drive, status) in drives {
+        statuses.resize_with(drive.into(), || Status::Offline("unknown".into()));
+        statuses.push(status);
+    }
+    statuses
+}
