@@ -286,6 +286,7 @@ class Record:
         head = fields.bytes(96)
         (self.kind, self.location, _, _, version, self.k, self.m, self.rotation) = head[:8]
         self.header = head
+        # Includes the namespace, in the high 6 bits.
         self.slot = int.from_bytes(head[10:12], "little")
         self.size = int.from_bytes(head[48:56], "little")
         self.data = head[80:96]
@@ -395,9 +396,7 @@ class Drive:
     def derive_keys(self, identity, secret):
         self.deployment = uuid.UUID(identity["deployment"]).bytes
         self.id = uuid.UUID(identity["drive"]).bytes
-        self.pool = identity["pool"]
-        self.drive_index, self.width = identity["index"], identity["data"] + identity["parity"]
-        self.number = identity["set"] * self.width + self.drive_index
+        self.number, self.is_standalone = identity["number"], identity["standalone"]
         self.material = self.deployment + self.id + derive_key("sarsen 2026-12-26 drives v1", secret or b"")
         if self.key("sarsen drive key check v2")[:16].hex() != identity["check"]:
             raise Damaged("the drive is encrypted and the cluster secret is unavailable")
@@ -534,7 +533,7 @@ class Drive:
             self.apply(number, offset + 256, batch["body"])
             state.update(next=batch["number"] + 1, chain=batch["crc"])
             gap, start, offset = None, offset, offset + batch["length"]
-            if self.width == 1 and data[offset : offset + 4096] == parity_of(data[start:offset]):
+            if self.is_standalone and data[offset : offset + 4096] == parity_of(data[start:offset]):
                 offset += 4096
 
     def apply(self, segment, base, body):
@@ -644,11 +643,12 @@ class Drive:
             found.update(os.listdir(os.path.join(self.path, "shards", f"{fan_out:02x}")))
         return sorted(found - {self.shard_name(data) for record in self.records.values() for data in record.files})
 
-    def count_pool_drives(self):
-        """Returns the number of drives that the pool has at least, according to this drive."""
+    def read_default_shape(self):
+        """Returns the number of drives and the width in the registry, or None if it is unreadable."""
         with contextlib.suppress(Damaged, OSError, ValueError, KeyError):
-            return len(json.loads(self.file("sarsen.registry"))["pools"][str(self.pool)]["drives"])
-        return max(self.number + 1, self.width)
+            registry = json.loads(self.file("sarsen.registry"))
+            return len(registry["drives"]), registry["code"]["width"]
+        return None
 
 
 def read_counters(table, prefix):
@@ -749,12 +749,16 @@ def name_of(record):
 
 
 def find_rows(members):
-    """Returns the row of each slot, given drives of one pool."""
+    """Returns the rows of the namespaces in use by stored slot number, given drives of one deployment."""
     if layouts := [drive.layout for drive in members if drive.layout]:
-        distinct, indices = max(layouts, key=lambda layout: layout["revision"])["rows"]
-        return [distinct[index] for index in indices]
-    width, count = members[0].width, max(drive.count_pool_drives() for drive in members)
-    return [{"drives": [(slot * width + position) % count for position in range(width)]} for slot in range(SLOTS)]
+        newest, rows = max(layouts, key=lambda layout: layout["revision"]), {}
+        for table in filter(None, (newest, newest.get("previous"))):
+            distinct, indices = table["rows"]
+            rows.update(enumerate((distinct[index] for index in indices), table.get("namespace", 0) * SLOTS))
+        return rows
+    shapes = filter(None, (drive.read_default_shape() for drive in members))
+    count, width = min(shapes, default=(len(members), len(members)))
+    return {slot: {"drives": [(slot * width + position) % count for position in range(width)]} for slot in range(SLOTS)}
 
 
 def list_moving_drives(row):
@@ -766,15 +770,19 @@ def list_moving_drives(row):
 
 def check_records(drives):
     """Yields a result for each record in its row, and adds misplaced records to the damage of their drive."""
-    by_pool = defaultdict(list)
+    by_deployment = defaultdict(list)
     for drive in drives:
-        by_pool[(drive.deployment, drive.pool)].append(drive)
-    for members in by_pool.values():
+        by_deployment[drive.deployment].append(drive)
+    for members in by_deployment.values():
         rows, copies = find_rows(members), defaultdict(list)
+        last_namespace = max((drive.layout or {}).get("last_namespace", 0) for drive in members)
         for drive in members:
             for key, record in drive.records.items():
-                row = rows[record.slot]
-                if drive.number in row["drives"]:
+                if not (row := rows.get(record.slot)):
+                    # Records of an earlier width remain until the drive purges their namespace.
+                    if record.slot // SLOTS > last_namespace:
+                        drive.damage.append(f"record {name_of(record)}: no layout has its namespace")
+                elif drive.number in row["drives"]:
                     copies[key].append((drive, record))
                 elif drive.number not in list_moving_drives(row):
                     drive.damage.append(f"record {name_of(record)}: the drive is not in the row of slot {record.slot}")

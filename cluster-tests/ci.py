@@ -50,7 +50,7 @@ CORE_CASES = (
     "console/test_console_objects.py::test_versions_are_restored_undeleted_and_viewed_as_of_a_date",
     "drives/test_corruption.py::test_flipped_bytes_of_one_drive_are_never_served",
     "drives/test_healing.py::test_replaced_drive_is_rebuilt_and_counts_toward_quorum",
-    "drives/test_pools.py::test_pool_is_decommissioned_under_load",
+    "drives/test_drive_groups.py::test_group_is_decommissioned_under_load",
     "encryption/test_key_rotation.py::test_rewrap_frees_old_keys_and_changes_nothing_else",
     "encryption/test_sse.py::test_independent_decoder_decrypts_the_drives",
     "replication/test_data_model.py::test_replicas_match_the_model[one-way]",

@@ -140,7 +140,7 @@ def read_extent(drives, record, extent):
     for drive in drives:
         copy = drive.records[record.key]
         frames = copy.frame if extent.location == 1 else drive.read_shard(copy, extent.data)
-        by_shard[(drive.drive_index + extent.rotation) % (extent.k + extent.m)] = frames
+        by_shard[(drive.number + extent.rotation) % (extent.k + extent.m)] = frames
     data, offset = b"", 0
     for _stripe, length in extent.frames():
         block = b"".join(by_shard[shard][offset + 32 : offset + 32 + length] for shard in range(extent.k))

@@ -71,3 +71,13 @@ def store(s3, bucket, prefix, count=6):
     for key, data in keys.items():
         s3.put_object(Bucket=bucket, Key=key, Body=data)
     return keys
+
+
+@contextlib.contextmanager
+def sized_drives(mebibytes):
+    """Mounts a tmpfs of the given size on each drive."""
+    with contextlib.ExitStack() as cleanup:
+        for drive, size in mebibytes.items():
+            run(f"mount -t tmpfs -o size={size}M drive {drive}")
+            cleanup.callback(run, f"umount -l {drive}")
+        yield

@@ -34,12 +34,12 @@ from harness.signing import sign
 
 
 class Server:
-    """A server process with drives in a temporary directory. `pools` gives the drive count of each pool."""
+    """A server process with drives in a temporary directory. `groups` gives the drive count of each pattern."""
 
     host = "127.0.0.1"
 
-    def __init__(self, drives=4, flags=(), variables=None, pools=(), files=None):
-        drives = 0 if pools else drives
+    def __init__(self, drives=4, flags=(), variables=None, groups=(), files=None):
+        drives = 0 if groups else drives
         self.flags, self.variables = flags, variables or {}
         # The open file limit.
         self.limits = ["prlimit", f"--nofile={files}"] if files else []
@@ -48,8 +48,8 @@ class Server:
         self.drive_args = list(self.drives)
         for drive in self.drives:
             drive.mkdir()
-        for count in pools:
-            self.add_pool(count)
+        for count in groups:
+            self.add_group(count)
         self.port = free_port()
         self.log = LogFile(self.home / "server.log")
         self.cleared_log = ""
@@ -96,14 +96,14 @@ class Server:
                 f"secrets in the log: {next(line for line in log.splitlines() if leaked[0] in line)[:500]}"
             )
 
-    def add_pool(self, count):
-        """Adds a pool for the next start, and returns its drives."""
-        pool = self.home / f"pool{len(self.drive_args) + 1}"
-        drives = [pool / f"drive{number}" for number in range(1, count + 1)]
+    def add_group(self, count):
+        """Appends a drive pattern for the next start, and returns its drives."""
+        group = self.home / f"group{len(self.drive_args) + 1}"
+        drives = [group / f"drive{number}" for number in range(1, count + 1)]
         for drive in drives:
             drive.mkdir(parents=True)
         self.drives += drives
-        self.drive_args.append(f"{pool}/drive{{1...{count}}}")
+        self.drive_args.append(f"{group}/drive{{1...{count}}}")
         return drives
 
     @property

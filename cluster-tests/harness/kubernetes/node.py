@@ -18,7 +18,7 @@ SCRIPTS = pathlib.Path(__file__).parent
 CGROUPS = pathlib.Path("/sys/fs/cgroup")
 CLONE_NEWNET = 0x40000000
 DAEMONS = "containerd etcd kube-apiserver kube-controller-manager kube-scheduler kubelet kube-proxy coredns".split()
-VOLUME_COUNT = 20
+VOLUME_COUNT = 24
 
 # The writable sysctls, except for a counter and an action; mounts, network, firewall and cgroups.
 DESCRIBE_HOST = r"""

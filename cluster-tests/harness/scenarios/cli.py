@@ -26,7 +26,7 @@ from harness import (
 )
 from harness.cli import ALIAS, USER_SECRET, Client, client, client_and_bucket
 from harness.iam import new_policy, new_user, policy, statement
-from harness.pools import assert_bucket_contents, fill
+from harness.objects import assert_bucket_contents, fill
 from harness.sts import assume
 
 
@@ -476,12 +476,12 @@ def check_command_effects(server):
         function(server)
 
 
-def decommission_and_refill_pool(server):
+def decommission_and_refill_group(server):
     mc, first = client(server), nodes(server)[0]
     bucket = first.bucket()
     stored = fill(first.client(), bucket, 12)
     mc("admin", "decommission", "start", ALIAS, 1)
-    wait_until("the pool is empty", lambda: "slots, empty" in mc("admin", "decommission", "status", ALIAS, 1), 180)
+    wait_until("the pool is empty", lambda: "safe to unplug" in mc("admin", "decommission", "status", ALIAS, 1), 180)
     mc("admin", "decommission", "cancel", ALIAS, 1)
     mc("admin", "rebalance", "start", ALIAS)
     wait_until(

@@ -5,14 +5,13 @@ import re
 
 import pytest
 
-from harness import Server, wait_until
+from harness import Server, layout, wait_until
 from harness.admin_api import admin_request
 from harness.advisor import wait_for_findings
 from harness.healing import PUBLIC_METRICS, run_census, wait_healed, wipe_drive
 from harness.jobs import ITEMS, JOB_SECONDS, Job, create_items
 from harness.key_rotation import finish_rewrap, json_request, restart, static_keys
 from harness.lifecycle import PAST, put_rules, rule, upload_keys
-from harness.pools import decommission, wait_for_relocation
 from harness.replication import add_rule, site_client, wait_idle
 from harness.s3 import list_keys, versioned_bucket
 from harness.scrub import SCRUB_ENV
@@ -113,13 +112,12 @@ def test_replication_scan_resumes():
         assert len(list_keys(target.client(), replica)) == ITEMS
 
 
-def test_decommission_resumes():
-    with Server(pools=(2, 2), variables=PUBLIC_METRICS) as server:
-        job, bucket = prepare(server, "rebalance")
-        decommission(server, "start", 0)
+def test_change_of_width_resumes():
+    with Server(groups=(2, 2), variables=PUBLIC_METRICS) as server:
+        job, bucket = prepare(server, "relocation")
+        layout.apply(server, "--width", 4)
         crash_midway(job)
-        wait_for_relocation(server)
-        wait_until("the pool is empty", lambda: "empty" in decommission(server, "status").splitlines()[0])
+        layout.wait_until_settled(server)
         assert len(list_keys(server.client(), bucket)) == ITEMS
 
 
@@ -162,8 +160,8 @@ def test_status_commands_report_a_pause():
     with Server(1) as server:
         client = site_client(server)
         assert "can lose data" in client.run("admin", "jobs", "pause", "site", "heal")[2]
-        Job(server, "rebalance").control("pause")
+        Job(server, "relocation").control("pause")
         assert "heal is paused" in client.run("admin", "heal", "site")[2]
-        assert "rebalance is paused" in client.run("admin", "decommission", "status", "site")[2]
+        assert "relocation is paused" in client.run("admin", "decommission", "status", "site")[2]
         info = client("admin", "info", "site")
-        assert "Warning: the heal job is paused" in info and "Notice: the rebalance job is paused" in info
+        assert "Warning: the heal job is paused" in info and "Notice: the relocation job is paused" in info

@@ -417,7 +417,7 @@ def test_top_locks_is_empty_when_idle_and_arguments_are_validated(server):
 
 @pytest.mark.slow
 def test_admin_api_decommissions_a_pool():
-    with Server(pools=(2, 2)) as server:
+    with Server(groups=(2, 2)) as server:
         s3, bucket = server.client(), server.bucket()
         for number in range(30):
             s3.put_object(Bucket=bucket, Key=f"{number}", Body=body(number, 2 * KIB))

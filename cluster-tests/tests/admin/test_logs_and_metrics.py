@@ -189,7 +189,7 @@ def test_second_server_on_the_same_drives_is_rejected():
             timeout=60,
         )
         first = server.drives[0]
-        line = f"sarsen: pool 0, set 0: 0 of 4 drives can be used, and reading needs 2 ({first}: in use by another process)\n"
+        line = f"sarsen: 0 of 4 drives can be used, and reading needs 2 ({first}: in use by another process)\n"
         assert_equal(
             (result.returncode, result.stdout, result.stderr),
             (1, "", line),

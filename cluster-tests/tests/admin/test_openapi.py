@@ -23,8 +23,8 @@ TEXT = (ROOT / "docs/reference/openapi.json").read_text()
 # The document allows further fields, for later releases. This release must not send any.
 STRICT = json.loads(TEXT, object_hook=lambda it: {"additionalProperties": False, **it} if "properties" in it else it)
 OPERATIONS = {(method.upper(), path): item[method] for path, item in STRICT["paths"].items() for method in item}
-# These succeed only with a lost pool, several pools or an LDAP server.
-UNTESTED_READS = {"pools/abandon", "rebalance/status", "idp/ldap/list-access-keys"}
+# This succeeds only with an LDAP server.
+UNTESTED_READS = {"idp/ldap/list-access-keys"}
 ENDLESS = {"log", "trace"}
 
 

@@ -14,8 +14,8 @@ from harness.cluster.lab import Lab
 from harness.cluster.state import run_state_command
 from harness.healing import PUBLIC_METRICS
 from harness.iam import admin, new_service_account, new_user
+from harness.layout import decommission
 from harness.mounts import log_contains, run, server_with_disks, status_of, store
-from harness.pools import decommission
 from harness.sts import assume
 
 DEADLINE = 90
@@ -173,9 +173,7 @@ def test_two_nodes_warn_and_point_to_recovery():
         second.kill()
         wait_for_probe(first, 503, "quorum")
         wait_for_findings(first, "no-node-tolerance")
-        assert "1024 of 1024 slots" in decommission(first, "status")
-        with pytest.raises(AssertionError, match="cluster-state recover"):
-            decommission(first, "abandon", 0, "--yes")
+        assert "in use" in decommission(first, "status")
         first.kill()
         second.wipe()
         for node in lab.nodes:
@@ -228,7 +226,7 @@ def test_root_access_off_rejects_root_and_its_derived_credentials():
         admin_request(server, "GET", "info", code=403)
         assert mc.run("admin", "prometheus", "metrics", "mycluster1")[0] != 0
         mc.assert_fails("Root access is disabled", "admin", "rebalance", "start", "mycluster1")
-        mc.assert_fails("Root access is disabled", "admin", "decommission", "abandon", "mycluster1", 0, "--yes")
+        mc.assert_fails("Root access is disabled", "admin", "layout", "add", "mycluster1", "/new")
         assert "on the drives" in sarsen(server.home, "cluster-state", "backup", server.address, "backup").stdout
         server.stop()
         server.variables = {}

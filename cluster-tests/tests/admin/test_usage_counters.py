@@ -8,7 +8,6 @@ from harness import KIB, Server, assert_equal, layout, wait_until
 from harness.healing import PUBLIC_METRICS, wait_healed, wipe_drive
 from harness.mounts import log_contains
 from harness.multipart import complete_upload, create_upload, upload_parts
-from harness.pools import wait_for_relocation
 from harness.usage import reported_usage, wait_for_exact_usage
 
 
@@ -59,7 +58,7 @@ def test_bucket_that_is_created_again_starts_empty(server):
 
 @pytest.mark.slow
 def test_usage_stays_the_same_while_a_drive_is_drained():
-    with Server(pools=(5,), variables={"SARSEN_ERASURE_SET_DRIVE_COUNT": "4"}) as server:
+    with Server(groups=(5,), variables={"SARSEN_ERASURE_SET_DRIVE_COUNT": "4"}) as server:
         s3, bucket = server.client(), server.bucket()
         for number in range(200):
             s3.put_object(Bucket=bucket, Key=f"fixed{number}", Body=bytes(number))
@@ -79,8 +78,8 @@ def test_usage_stays_the_same_while_a_drive_is_drained():
 
 
 @pytest.mark.slow
-def test_usage_is_exact_after_replacing_drives_and_adding_a_pool():
-    with Server(pools=(4,), variables=PUBLIC_METRICS) as server:
+def test_usage_is_exact_after_replacing_and_appending_drives():
+    with Server(groups=(4,), variables=PUBLIC_METRICS) as server:
         bucket = server.bucket()
         change_randomly(server.client(), bucket, 1)
         # In the end, the median depends on the rebuilt drives.
@@ -91,10 +90,9 @@ def test_usage_is_exact_after_replacing_drives_and_adding_a_pool():
         change_randomly(server.client(), bucket, 2, steps=12)
         wait_for_exact_usage(server, bucket)
         server.stop()
-        server.add_pool(4)
+        server.add_group(4)
         server.start()
-        wait_until("the relocation starts", lambda: log_contains(server, "relocating slots to other pools"), 60)
-        wait_for_relocation(server)
+        layout.wait_until_filled(server, 8)
         server.client().put_object(Bucket=bucket, Key="last", Body=b"x")
         wait_for_exact_usage(server, bucket)
 

@@ -3,7 +3,7 @@
 import pytest
 
 from harness import Server
-from harness.scenarios.cli import check_command_effects, decommission_and_refill_pool
+from harness.scenarios.cli import check_command_effects, decommission_and_refill_group
 
 
 def test_commands_take_effect_immediately():
@@ -12,6 +12,6 @@ def test_commands_take_effect_immediately():
 
 
 @pytest.mark.slow
-def test_cli_decommissions_and_refills_a_pool():
-    with Server(pools=(2, 2)) as server:
-        decommission_and_refill_pool(server)
+def test_cli_decommissions_and_refills_a_group():
+    with Server(groups=(2, 2)) as server:
+        decommission_and_refill_group(server)

@@ -249,7 +249,7 @@ def test_restart_with_different_arguments_is_logged_on_both_sides(plan):
         outlier.arguments = [url.replace(last.address, f"localhost:{last.port}") for url in outlier.arguments]
         outlier.start()
         for one, two in [(outlier, other), (other, outlier)]:
-            wait_for_warning(one, f'started with different addresses or paths .* peer="{two.address}" pool=0')
+            wait_for_warning(one, f'started with different addresses or paths .* peer="{two.address}"')
         assert_serving(lab, [], f"{outlier} uses a different host name for {last}")
 
 
@@ -273,7 +273,10 @@ def test_empty_nodes_do_not_bootstrap_beside_a_member_without_the_secret(plan):
         assert_equal(any(node.is_ready() for node in blank), False, "an empty node is ready")
         old.kill()
         for node in blank:
-            node.wait()
+            wait_for_warning(node, "restart this node to create a new one")
+        assert_equal(any(node.is_ready() for node in blank), False, "an empty node is ready without the member")
+        lab.kill()
+        lab.start(*blank)
 
 
 @pytest.mark.min_nodes(4)

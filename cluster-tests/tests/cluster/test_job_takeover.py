@@ -76,7 +76,7 @@ def test_rebuild_runs_on_the_node_of_its_drive_and_survives_the_loss_of_a_leaseh
         job.control("resume")
 
         def rebuild():
-            return next((status for status in job.list() if status["target"] == "pool 0"), {"done": 0})
+            return next((status for status in job.list() if status["target"] == "rebuild"), {"done": 0})
 
         wait_until("the rebuild has an estimate", lambda: rebuild()["done"] and rebuild()["etaSeconds"], JOB_SECONDS)
         assert rebuild()["node"] == first.address and rebuild()["done"] < ITEMS

@@ -11,14 +11,15 @@ from harness.advisor import findings, wait_for_findings
 from harness.cli import ALIAS, client
 from harness.cluster.lab import Lab
 from harness.iam import new_user
-from harness.pools import admin_command, assert_bucket_contents, fill
+from harness.layout import admin_command
+from harness.objects import assert_bucket_contents, fill
 
 
 @pytest.fixture
 def node():
     """A single node that stores each object on three of its four drives."""
     with Server(
-        pools=(4,), variables={"MINIO_ERASURE_SET_DRIVE_COUNT": "3", "MINIO_PROMETHEUS_AUTH_TYPE": "public"}
+        groups=(4,), variables={"MINIO_ERASURE_SET_DRIVE_COUNT": "3", "MINIO_PROMETHEUS_AUTH_TYPE": "public"}
     ) as server:
         yield server
 
@@ -55,7 +56,16 @@ def test_plan_and_refused_commands_change_nothing(node):
     assert_refused(node, "too few drives", "apply", "--force", "--drain", first, "--drain", second)
     assert_refused(node, "no node or drive", "apply", "--drain", "/missing")
     assert_refused(node, "both --drain and --undrain", "apply", "--drain", first, "--undrain", first)
-    assert_refused(node, "no such pool", "apply", "--pool", 1)
+    assert_refused(node, "--width 2", "plan", "--drain", first, "--drain", second)
+    assert_refused(node, "admin parity", "apply", "--parity", 1)
+    assert_refused(node, "2 to 16", "apply", "--width", 1)
+    assert_refused(node, "too few drives", "apply", "--width", 5)
+    assert_refused(node, "--force", "apply", "--width", 4, "--parity", 0)
+    text = admin_command(node, "layout", "plan", "--width", 4)
+    assert "All data is rewritten" in text and "2+1" in text and "2+2" in text
+    admin_command(node, "config", "set", "storage_class", "standard=EC:1")
+    assert_refused(node, "contradicts", "apply", "--width", 4, "--parity", 2)
+    assert layout.run(node, "plan", "--width", 4)["after"]["parity"] == 1
     assert_refused(node, "drain it", "remove", first)
     assert_refused(node, "online", "remove", "--force", first)
     assert layout.status(node) == before
@@ -63,11 +73,12 @@ def test_plan_and_refused_commands_change_nothing(node):
 
 def test_cancel_ends_a_drain_and_fails_the_waiting_client(node):
     mc, first = client(node), node.drives[0]
-    mc("admin", "jobs", "pause", ALIAS, "rebalance")
+    mc("admin", "jobs", "pause", ALIAS, "relocation")
     waiting = mc.spawn("admin", "layout", "apply", "--wait", ALIAS, "--drain", first)
     wait_until("the moves are scheduled", lambda: node.metric("sarsen_layout_pending_moves") == 768)
-    assert "the rebalance job is paused" in mc("admin", "layout", "status", ALIAS)
+    assert "the relocation job is paused" in mc("admin", "layout", "status", ALIAS)
     assert not drive_status(node, first)["safeToUnplug"]
+    mc.assert_fails("layout cancel", "admin", "rebalance", "stop", ALIAS)
     layout.run(node, "cancel")
     _, errors = waiting.communicate(timeout=30)
     assert waiting.returncode == 1 and b"cancelled" in errors
@@ -89,10 +100,50 @@ def test_only_root_adds_drives_or_removes_them_by_force(node):
     assert drive_status(node, added)["role"] == "spare"
 
 
-def test_pool_is_inferred_from_the_target():
-    with Server(pools=(3, 3), variables={"MINIO_ERASURE_SET_DRIVE_COUNT": "2"}) as server:
-        assert_refused(server, "--pool", "plan")
-        assert layout.run(server, "plan", "--drain", server.drives[-1])["pool"] == 1
+def test_rebalance_is_stopped_and_started_again(node):
+    def state():
+        return admin_request(node, "GET", "rebalance/status")["pools"][0]["status"]
+
+    added = node.home / "added"
+    added.mkdir()
+    layout.run(node, "add", added)
+    layout.wait_until_online(node)
+    admin_command(node, "jobs", "pause", "relocation")
+    for action, expected in ("start", "Started"), ("stop", "Stopped"), ("start", "Started"):
+        admin_command(node, "rebalance", action)
+        assert state() == expected
+    admin_command(node, "jobs", "resume", "relocation")
+    wait_until("the rebalance completes", lambda: state() == "Completed", 120)
+    assert drive_status(node, added)["positions"] > 0
+
+
+@pytest.mark.slow
+def test_change_of_width_reports_what_it_waits_for(node):
+    mc, s3, bucket = client(node), node.client(), node.bucket()
+    stored = fill(s3, bucket, 20)
+    upload = s3.create_multipart_upload(Bucket=bucket, Key="open")["UploadId"]
+    mc.assert_fails("at most EC:1", "admin", "config", "set", ALIAS, "storage_class", "standard=EC:2")
+    mc("admin", "jobs", "pause", ALIAS, "relocation")
+    layout.apply(node, "--width", 4)
+    text = mc("admin", "layout", "status", ALIAS)
+    assert "changing from width 3 to 4" in text and "the relocation job is paused" in text
+    assert node.metric("sarsen_layout_previous_width") == 3
+    assert admin_request(node, "GET", "info")["faultTolerance"]["read"]["drives"] == 1
+    mc.assert_fails("change of width", "admin", "rebalance", "stop", ALIAS)
+    mc.assert_fails("change of width", "admin", "parity", "apply", ALIAS)
+
+    mc("admin", "jobs", "resume", ALIAS, "relocation")
+    wait_until("one slot is left", lambda: node.metric("sarsen_slots_moving") == 1, 120)
+    wait_until("the upload is named", lambda: "multipart uploads (1)" in str(layout.status(node)["waitingFor"]), 60)
+    status = layout.status(node)
+    assert not status["settled"] and status["widthChange"]["movedObjects"] == len(stored)
+    s3.abort_multipart_upload(Bucket=bucket, Key="open", UploadId=upload)
+    assert "widthChange" not in layout.wait_until_settled(node)
+    wait_until(
+        "the tolerance rises", lambda: admin_request(node, "GET", "info")["faultTolerance"]["read"]["drives"] == 2
+    )
+    mc("admin", "config", "set", ALIAS, "storage_class", "standard=EC:2")
+    assert_bucket_contents(s3, bucket, stored, "at the new width")
 
 
 @pytest.mark.slow

@@ -1,4 +1,4 @@
-"""Nodes and drives join and leave a pool while the other nodes keep running."""
+"""Nodes and drives join and leave while the other nodes keep running."""
 
 import os
 import shutil
@@ -93,8 +93,9 @@ def test_unregistered_majority_waits_and_formats_nothing():
             wait_for_warning(node, "sarsen admin layout add")
         for node in old:
             node.kill()
-            node.arguments = lab.drive_urls()
+        old[0].arguments = lab.drive_urls()
         lab.start(*old)
+        wait_for_warning(old[0], f"not registered until.*{old[1].address}")
         assert not any(any(node.drives[0].iterdir()) for node in new)
         layout.run(old[0], "add", *(node.urls()[0] for node in reversed(new)))
         for node in new:
@@ -158,12 +159,12 @@ def test_single_node_moves_to_new_drives_and_starts_without_the_old_ones():
             shutil.rmtree(drive)
         node.arguments = node.drives[4:]
         assert_serves(node.start(), stored)
-        layout.run(node, "remove", *old)
+        wait_until("the omitted drives are removed", lambda: len(layout.drives(node)) == 4, 60)
         old[0].mkdir()
         layout.run(node, "add", old[0])
         layout.wait_until_online(node)
         node.kill()
-        node.arguments = node.drives
+        node.arguments = [*node.drives[4:], old[0]]
         assert_serves(node.start(), stored)
         assert_equal([drive["online"] for drive in layout.drives(node).values()], [True] * 5, "drives")
 
@@ -236,7 +237,8 @@ def test_restore_on_a_node_that_missed_an_addition_keeps_the_added_node():
         run_state_command(first, "backup", first.address, backup)
         new = lab.new_node()
         layout.run(first, "add", *new.urls())
-        wait_for_warning(new.start(), "rebuild complete")
+        new.start()
+        wait_until("the new drive is online", lambda: layout.drives(first)[new.urls()[0]]["online"], 60)
         layout.apply(first, "--force", "--drain", stale.address)
         wait_until("the new node has all positions", lambda: layout.status(first)["pendingMoves"] == 0, 240)
         lab.kill()
@@ -284,7 +286,7 @@ def test_unsuitable_added_drives_do_not_prevent_a_start():
         (node.home / "minio/.minio.sys").mkdir(parents=True)
         mistakes = "/dev/no-such-disk", node.home / "minio/new"
         layout.run(node.start(), "add", *mistakes)
-        wait_until("the registry is stored", (node.drives[0] / "sarsen.registry").exists)
+        wait_until("the registry is stored", lambda: "minio" in (node.drives[0] / "sarsen.registry").read_text())
         node.kill()
         layout.run(node.start(), "remove", *mistakes)
         assert not any(map(os.path.exists, mistakes))
@@ -298,8 +300,62 @@ def test_unregistered_argument_does_not_replace_an_added_drive():
         layout.wait_until_online(node)
         node.kill()
         node.arguments = [*node.drives[:2], unregistered]
-        assert layout.drives(node.start())[str(added)]["online"]
-        assert_equal(list(unregistered.iterdir()), [], "files in the unregistered directory")
+        layout.wait_until_filled(node.start(), 4)
+        assert_equal(list(layout.drives(node)), list(map(str, node.drives)), "drives")
+
+
+def test_widened_arguments_add_a_node_once_all_others_have_them():
+    with Lab(3, 1) as lab:
+        old = list(lab.start().nodes)
+        stored = fill(old[0], 10)
+        new = lab.new_node()
+        new.arguments = lab.drive_urls()
+        new.spawn()
+        for node in old:
+            assert_equal(len(layout.drives(node)), 3, "drives while a node has the old arguments")
+            node.stop()
+            node.arguments = new.arguments
+            node.start()
+        layout.wait_until_filled(new.wait(), 4)
+        assert_equal(len(layout.list_groups(new)), 1, "groups")
+        assert_serves(new, stored)
+
+
+def test_drives_are_found_at_new_paths():
+    with Lab(1, 2) as lab:
+        [node] = lab.start().nodes
+        stored = fill(node, 5)
+        node.kill()
+        node.drives = [drive.rename(drive.with_suffix(".moved")) for drive in node.drives]
+        node.arguments = node.drives[::-1]
+        assert_serves(node.start(), stored)
+        assert_equal(list(layout.drives(node)), list(map(str, node.drives)), "drives")
+
+
+@pytest.mark.parametrize("nodes, source", [(1, "record"), (1, "arguments"), (3, "peers")])
+def test_node_starts_from_added_drives_when_those_in_its_arguments_have_failed(nodes, source):
+    with Lab(nodes, 1 if nodes > 1 else 2) as lab:
+        node = lab.start().nodes[0]
+        stored = fill(node, 5)
+        failed, *_ = node.drives
+        for _ in range(2):
+            node.new_drive()
+        added = node.urls()[-2:] if nodes > 1 else node.drives[-2:]
+        layout.run(node, "add", *added)
+        layout.wait_until_online(node)
+        layout.apply(node, "--force")
+        layout.wait_until_settled(node)
+        wait_until("the new drives have shares", lambda: all((one / "sarsen.share").exists() for one in node.drives))
+        node.kill()
+        wipe_drive(failed)
+        if source != "record":
+            node.remove_records()
+        if source == "peers":
+            (failed / "sarsen.json").write_text("damaged")
+        else:
+            node.arguments = [failed] if source == "record" else [failed, added[0]]
+        assert_serves(node.start(), stored)
+        assert all(layout.drives(node)[str(drive)]["online"] for drive in added)
 
 
 @pytest.mark.root

@@ -1,19 +1,15 @@
 """Data survives changes of the layout under load, kills and the loss of hardware."""
 
-import datetime
 import shutil
 import time
 
 import pytest
 
 from harness import assert_equal, layout, wait_until
+from harness.cluster.content import Content, new_load
 from harness.cluster.lab import Lab
-from harness.cluster.load import SHORT_TIMEOUTS, Load
 from harness.dataset import fill, verify
-from harness.events import Receiver, event_rule, put_event_rules
-from harness.healing import run_census
-
-VERSIONS = [b"small", bytes(range(256)) * 5000]
+from harness.events import Receiver
 
 
 def new_lab(nodes, drives, width, parity, **variables):
@@ -23,54 +19,6 @@ def new_lab(nodes, drives, width, parity, **variables):
             variables, SARSEN_ERASURE_SET_DRIVE_COUNT=str(width), MINIO_STORAGE_CLASS_STANDARD=f"EC:{parity}"
         )
     return lab
-
-
-def new_load(nodes, **options):
-    return Load({str(node): node.client(**SHORT_TIMEOUTS) for node in nodes}, nodes[0].bucket(), "layout", **options)
-
-
-class Content:
-    """Plain objects, locked versions, open uploads, and events that their webhook has not accepted yet."""
-
-    def __init__(self, node, receiver):
-        s3, self.receiver, self.stored = node.client(), receiver, fill(node, 40)
-        s3.create_bucket(Bucket="locked", ObjectLockEnabledForBucket=True)
-        put_event_rules(s3, "locked", event_rule(receiver.arn))
-        receiver.is_up = False
-        until = datetime.datetime.now(datetime.UTC) + datetime.timedelta(days=1)
-        lock = {"ObjectLockMode": "COMPLIANCE", "ObjectLockRetainUntilDate": until}
-        self.versions, self.uploads = [], []
-        for number in range(12):
-            key = {"Bucket": "locked", "Key": f"key-{number}"}
-            for data in VERSIONS:
-                self.versions.append((key | {"VersionId": s3.put_object(Body=data, **key, **lock)["VersionId"]}, data))
-            upload = key | {"UploadId": s3.create_multipart_upload(**key)["UploadId"]}
-            self.uploads.append((upload, s3.upload_part(PartNumber=1, Body=VERSIONS[1], **upload)["ETag"]))
-        self.complete(s3, self.uploads[6:])
-
-    def complete(self, s3, uploads):
-        for upload, etag in uploads:
-            s3.complete_multipart_upload(MultipartUpload={"Parts": [{"PartNumber": 1, "ETag": etag}]}, **upload)
-
-    def check(self, node):
-        s3 = node.client()
-        verify(node, *self.stored, "after the changes")
-        for version, data in self.versions:
-            response = s3.get_object(**version)
-            assert (response["Body"].read(), response["ObjectLockMode"]) == (data, "COMPLIANCE"), version
-        assert_equal(len(s3.list_multipart_uploads(Bucket="locked")["Uploads"]), 6, "open uploads")
-        self.complete(s3, self.uploads[:6])
-        for upload, _ in self.uploads:
-            assert s3.get_object(Bucket="locked", Key=upload["Key"])["Body"].read() == VERSIONS[1], upload
-        self.receiver.is_up = True
-        self.receiver.wait_for("locked", len(self.versions) + len(self.uploads))
-
-
-def wait_for_progress(node):
-    """Waits until some more positions have moved, and checks that others remain."""
-    before = layout.status(node)["pendingMoves"]
-    wait_until("positions move", lambda: layout.status(node)["pendingMoves"] < before, 120)
-    assert layout.status(node)["pendingMoves"], "the change ended before the fault"
 
 
 def test_only_drive_is_exchanged_under_load():
@@ -92,39 +40,6 @@ def test_only_drive_is_exchanged_under_load():
         node.arguments = [old, new]
         layout.wait_until_settled(node.start())
         content.check(node)
-
-
-@pytest.mark.slow
-def test_three_nodes_grow_to_five_and_shrink_to_four_under_load_and_kills():
-    with Receiver("main") as receiver, new_lab(3, 2, 6, 2, **receiver.variables()) as lab:
-        first, second, third = lab.start().nodes
-        content = Content(first, receiver)
-        for new in lab.new_node(), lab.new_node():
-            new.variables.update(first.variables)
-            layout.run(first, "add", *new.urls())
-            new.start()
-        with new_load([first, third, new]) as load:
-            for flags, victims in ((), (new, third)), (("--drain", second.address), (second,)):
-                layout.wait_until_online(first)
-                layout.apply(first, *flags)
-                for victim in victims:
-                    wait_for_progress(first)
-                    victim.kill()
-                    time.sleep(2)
-                    victim.start()
-                layout.wait_until_settled(first, 400)
-        print(load.finish())
-        wait_until(
-            "it is safe to unplug", lambda: all(layout.drives(first)[url]["safeToUnplug"] for url in second.urls())
-        )
-        lab.wait_healed()
-        lab.kill()
-        run_census(first, [drive for node in lab.nodes for drive in node.drives])
-        second.wipe()
-        lab.start(*lab.others(second))
-        third.kill()
-        wait_until("the leases have moved", lambda: first.raw_request("GET", "/minio/health/cluster")[0] == 200)
-        content.check(new)
 
 
 def test_more_drives_than_parity_die_one_after_another():

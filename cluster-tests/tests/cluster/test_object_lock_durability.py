@@ -2,25 +2,24 @@
 
 import pytest
 
-from harness import KIB, Server, body, wait_until
+from harness import KIB, Server, body, layout, wait_until
 from harness.cluster.clocks import HOUR
 from harness.cluster.state import run_state_command
 from harness.healing import PUBLIC_METRICS
 from harness.key_rotation import finish_rewrap, json_request
 from harness.object_lock import assert_protected, lock_params, locked_bucket, put_version, set_default
-from harness.pools import decommission, wait_for_relocation
 from harness.s3 import versioned_bucket
 
 
-def test_locks_survive_a_pool_move_and_a_rewrap():
-    with Server(pools=(4, 3), variables=PUBLIC_METRICS) as server:
+def test_locks_survive_a_change_of_width_and_a_rewrap():
+    with Server(groups=(2, 2), variables=PUBLIC_METRICS) as server:
         s3, bucket, stored = server.client(), locked_bucket(server), []
         for number in range(12):
             data = body(number, 200 * KIB if number % 3 else KIB)
             lock = lock_params("COMPLIANCE") if number % 2 else {"ObjectLockLegalHoldStatus": "ON"}
             stored.append((put_version(s3, bucket, str(number), data, **lock), data))
-        decommission(server, "start", 0)
-        wait_for_relocation(server)
+        layout.apply(server, "--width", 4)
+        layout.wait_until_settled(server)
         json_request(server, "POST", "kms/v1/key/rotate", "key-id=sarsen-default")
         assert finish_rewrap(server)[:2] == (len(stored), 0)
         for version, data in stored:

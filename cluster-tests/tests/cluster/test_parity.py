@@ -9,8 +9,8 @@ from harness.cluster.lab import Lab
 from harness.cluster.load import SHORT_TIMEOUTS, Load
 from harness.dataset import fill, verify
 from harness.healing import PUBLIC_METRICS, wait_healed
+from harness.layout import admin_command
 from harness.migration import put_multipart
-from harness.pools import admin_command
 
 # The versions with data that `fill_with_parts` leaves.
 VERSIONS = 7
@@ -76,7 +76,7 @@ def test_extra_parity_is_reclaimed_after_the_node_returns():
 
 
 def test_restart_resumes_reclaiming_and_only_force_lowers_parity():
-    with Server(pools=(6,), variables={**PUBLIC_METRICS, "SARSEN_STORAGE_CLASS_STANDARD": "EC:2"}) as server:
+    with Server(groups=(6,), variables={**PUBLIC_METRICS, "SARSEN_STORAGE_CLASS_STANDARD": "EC:2"}) as server:
         healthy = fill_with_parts(server)
         server.stop()
         drive = server.drives[0]

@@ -1,4 +1,4 @@
-"""The fault-tolerance map, healing, pools and restarts in the browser."""
+"""The fault-tolerance map, healing, the layout and restarts in the browser."""
 
 import concurrent.futures
 import re
@@ -11,7 +11,7 @@ from harness.cli import ALIAS, client
 from harness.cluster.lab import Lab
 from harness.gateway import Gateway, with_console
 from harness.object_browser import choose
-from harness.pools import assert_bucket_contents, fill
+from harness.objects import assert_bucket_contents, fill
 
 # The limit of a browser for one host over HTTP/1.1.
 MAX_BROWSER_CONNECTIONS = 6
@@ -119,14 +119,14 @@ def test_drive_is_added_and_another_is_drained_and_removed(open_console):
             console.audit("layout-plan")
             console.submit("Apply")
 
-        client(server)("admin", "jobs", "pause", ALIAS, "rebalance")
+        client(server)("admin", "jobs", "pause", ALIAS, "relocation")
         drain()
         expect(console.row(old)).to_contain_text("Draining")
         console.audit("layout-moving")
         console.click("Cancel moves")
         console.submit("Cancel moves")
         console.expect_text("Settled")
-        client(server)("admin", "jobs", "resume", ALIAS, "rebalance")
+        client(server)("admin", "jobs", "resume", ALIAS, "relocation")
         drain()
         expect(console.row(old)).to_contain_text("Safe to unplug", timeout=240_000)
         console.select_action(old, "Remove")
@@ -136,45 +136,26 @@ def test_drive_is_added_and_another_is_drained_and_removed(open_console):
 
 
 @pytest.mark.slow
-def test_decommission_moves_all_objects(open_console):
-    with with_console(Server(pools=(4, 4))) as server:
+def test_width_is_changed(open_console):
+    with with_console(Server(drives=4)) as server:
         s3, bucket = server.client(), server.bucket()
         stored = fill(s3, bucket, 15)
+        upload = s3.create_multipart_upload(Bucket=bucket, Key="open")["UploadId"]
         console = open_console(server.console_url).sign_in()
-        console.goto("/cluster/pools")
-        console.click("Decommission")
-        console.fill("Type pool 0 to confirm", "pool 0")
-        console.submit("Decommission")
-        expect(console.page.get_by_text("Complete", exact=True)).to_be_visible(timeout=240_000)
-        console.audit("pools-decommissioned")
-        assert_bucket_contents(s3, bucket, stored, "after the decommission")
-
-
-@pytest.mark.slow
-def test_rebalance_is_stopped_and_resumed(open_console):
-    with with_console(Server(pools=(4,))) as server:
-        s3, bucket = server.client(), server.bucket()
-        stored = fill(s3, bucket, 15)
-        # Open uploads keep their slots relocating.
-        uploads = {str(key): s3.create_multipart_upload(Bucket=bucket, Key=str(key))["UploadId"] for key in range(40)}
-        server.stop()
-        added_drives = server.add_pool(4)
-        server.start()
-        console = open_console(server.console_url).sign_in()
-        console.goto("/cluster/pools")
-        console.click("Stop rebalancing")
-        console.submit("Stop")
-        console.expect_text("Stopped")
-        assert b"Stopped" in server.signed_request("GET", "/minio/admin/v3/rebalance/status")[2]
-        console.audit("pools-rebalance")
-
-        for key, upload in uploads.items():
-            s3.abort_multipart_upload(Bucket=bucket, Key=key, UploadId=upload)
-        console.click("Start rebalancing")
-        console.submit("Start")
-        expect(console.page.get_by_text("No objects are being moved")).to_be_visible(timeout=240_000)
-        assert shard_files(*added_drives)
-        assert_bucket_contents(s3, bucket, stored, "after the rebalance")
+        console.goto("/cluster/layout")
+        console.click("Plan a change")
+        console.fill("New width", "3")
+        console.click("Show plan")
+        console.expect_text("All data is rewritten")
+        console.audit("layout-width-plan")
+        console.fill("Type lower tolerance to confirm", "lower tolerance")
+        console.submit("Apply")
+        console.expect_text("Changing from width 4 to 3")
+        expect(console.page.get_by_text("1 slot left")).to_be_visible(timeout=240_000)
+        console.audit("layout-width-changing")
+        s3.abort_multipart_upload(Bucket=bucket, Key="open", UploadId=upload)
+        expect(console.page.get_by_text("Settled")).to_be_visible(timeout=240_000)
+        assert_bucket_contents(s3, bucket, stored, "at the new width")
 
 
 @pytest.mark.slow

@@ -112,7 +112,7 @@ exec_as_service() {
 resolve_hosts() {
     local arguments=("$@") number
     for number in {1..9}; do arguments=("${arguments[@]/node$number:/127.0.0.$number:}"); done
-    command "${arguments[@]}"
+    command "${arguments[@]/\/\/node\{///127.0.0.\{}"
 }
 
 # Shadows system commands. Pages that do not call `deploy` keep the real ones.

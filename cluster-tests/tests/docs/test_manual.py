@@ -32,10 +32,9 @@ README = ROOT / "README.md"
 PAGES = sorted([*ROOT.glob("*.md"), *ROOT.glob("docs/**/*.md")])
 PRELUDE = pathlib.Path(__file__).with_name("prelude.sh")
 SCRIPT_TIMEOUT_SECONDS = 480
-# These procedures move data between pools of several nodes, or restart them many times.
+# These procedures move data between several nodes, or restart them many times.
 SLOW_PAGES = {
-    "add-capacity.md",
-    "decommission.md",
+    "drive-groups.md",
     "layout.md",
     "single-node-to-cluster.md",
     "update.md",

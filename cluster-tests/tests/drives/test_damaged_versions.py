@@ -5,7 +5,7 @@ import time
 import pytest
 from botocore.exceptions import BotoCoreError, ClientError
 
-from harness import Server, wait_until
+from harness import Server, layout, wait_until
 from harness.advisor import wait_for_findings
 from harness.cli import ALIAS, client
 from harness.healing import HEAL_SECONDS, PUBLIC_METRICS, wait_healed, wipe_drive
@@ -83,22 +83,17 @@ def test_interrupted_overwrite_is_reported_and_reverted():
 
 
 @pytest.mark.slow
-def test_pool_with_a_lost_version_is_decommissioned():
-    with Server(pools=[8]) as server:
+@pytest.mark.parametrize("width", [8, 9])
+def test_lost_version_moves_to_other_drives(width):
+    with Server(groups=[8]) as server:
         bucket = interrupt_overwrite(server)
         for drive in server.drives[6:]:
             wipe_drive(drive)
         server.start()
         wait_for_damage(server, bucket, "lost")
-        server.stop()
-        server.add_pool(8)
-        server.start()
-        mc = client(server)
-        mc("admin", "decommission", "start", ALIAS, server.drive_args[0])
-        wait_until(
-            "the pool is empty",
-            lambda: '"complete":true' in mc("admin", "decommission", "status", ALIAS, "--json").replace(" ", ""),
-            300,
-        )
+        layout.run(server, "add", *server.add_group(width))
+        layout.wait_until_online(server)
+        layout.apply(server, "--width", width, *(f"--drain={drive}" for drive in server.drives[:8]))
+        layout.wait_for_reason(server, "arguments")
         wait_for_damage(server, bucket, "lost")
         revert(server, bucket)

@@ -1,17 +1,12 @@
 """Full, hung, read-only, missing, swapped and cloned drives, on XFS and ext4 images. Requires root and xfsprogs."""
 
 import contextlib
-import json
 import os
 import re
-import subprocess
 
 import pytest
 
 from harness import KIB, MIB, NO_RETRIES, Server, assert_equal, assert_error, body, shard_files, wait_until
-from harness.cli import client
-from harness.healing import PUBLIC_METRICS
-from harness.iam import admin
 from harness.mounts import (
     assert_readable,
     log_contains,
@@ -23,7 +18,6 @@ from harness.mounts import (
     status_of,
     store,
 )
-from harness.pools import decommission, wait_for_relocation
 
 
 def fill_drive(drive):
@@ -242,15 +236,12 @@ def interrupt_formatting(server, drives):
 
 @pytest.mark.root
 def test_interrupted_formatting_resumes():
-    server = Server(pools=(4,))
+    server = Server(groups=(4,))
     interrupt_formatting(server, server.drives)
     with server:
         bucket = server.bucket()
         keys = store(server.client(), bucket, "before")
-        server.stop()
-        interrupt_formatting(server, server.add_pool(4))
-        server.start()
-        assert_readable(server.client(), bucket, keys, "with one more pool")
+        assert_readable(server.client(), bucket, keys, "after the formatting resumed")
 
 
 @pytest.mark.root
@@ -347,96 +338,3 @@ def test_swapped_drives_are_recognized_and_a_clone_is_rejected():
             "the clone is the rejected drive",
         )
         assert_readable(server.client(), bucket, keys, "a drive is cloned over another")
-
-
-@contextlib.contextmanager
-def on_disks(server, pools):
-    """Each pool has one disk for both of its drives."""
-    try:
-        for pool in pools:
-            run(f"truncate -s 2G {pool}.img; mkfs.xfs -qf {pool}.img")
-            mount(pool)
-            run(f"mkdir {pool}/drive1 {pool}/drive2")
-        yield
-    finally:
-        for pool in pools:
-            subprocess.run(["umount", "-l", pool], stderr=subprocess.DEVNULL)
-        server.remove_home()
-
-
-def fill_nearly(disk):
-    free = os.statvfs(disk)
-    run(f"fallocate -l {free.f_bavail * free.f_frsize - 50 * MIB} {disk}/other")
-
-
-@pytest.mark.root
-@pytest.mark.slow
-def test_keys_relocate_out_of_a_full_pool_only_if_they_fit():
-    server = Server(pools=(2, 2), variables=PUBLIC_METRICS)
-    _, second = pools = [server.drives[0].parent, server.drives[2].parent]
-
-    def slots():
-        return int(re.search(r"(\d+) of 1024", decommission(server, "status"))[1])
-
-    def files():
-        return [{path.name for path in shard_files(*pool.glob("drive*"))} for pool in pools]
-
-    with on_disks(server, pools):
-        with server:
-            s3 = server.client()
-            bucket = server.bucket(s3)
-            keys = {f"{number}": body(number, 2 * MIB) for number in range(80)}
-            for key, data in keys.items():
-                s3.put_object(Bucket=bucket, Key=key, Body=data)
-            wait_until(
-                "the usage scan counts all objects",
-                lambda: json.loads(admin(server).info())["objects"]["count"] == len(keys),
-                40,
-            )
-            assert_equal(
-                (slots(), log_contains(server, "relocating slots to other pools")),
-                (512, False),
-                "slot count and relocation log while both pools have free space",
-            )
-            fill_nearly(second)
-            wait_until("slots relocate out of the full pool", lambda: slots() > 800, 60)
-            client(server).assert_fails(
-                "the other pools have only", "admin", "decommission", "start", "mycluster1", "0"
-            )
-            wait_for_relocation(server)
-            assert_readable(s3, bucket, keys, "after the relocation")
-            # Compare names, because relocated shards are still being removed.
-            before, keys = files(), store(s3, bucket, "after", 200)
-            in_free_pool, full = (len(now - old) for now, old in zip(files(), before))
-            assert_equal(
-                in_free_pool > 2 * full,
-                True,
-                f"{in_free_pool} new shards in the pool with free space, {full} in the full pool",
-            )
-            assert_readable(s3, bucket, keys, "objects written after the relocation")
-
-
-@pytest.mark.root
-def test_relocation_reverses_when_the_target_pool_fills_up():
-    server = Server(pools=(2, 2), variables=PUBLIC_METRICS)
-    _, second = pools = [server.drives[0].parent, server.drives[2].parent]
-    added = server.drive_args.pop()
-    with on_disks(server, pools), server:
-        s3 = server.client()
-        bucket = server.bucket(s3)
-        keys = store(s3, bucket, "before", 20)
-        # Open uploads keep their slots relocating, as a large data set would.
-        for number in range(40):
-            s3.create_multipart_upload(Bucket=bucket, Key=f"open{number}")
-        server.stop()
-        server.drive_args.append(added)
-        server.start()
-        wait_until("slots are assigned to the new pool", lambda: "512 of 1024" in decommission(server, "status"), 60)
-        fill_nearly(second)
-        wait_until("slot relocations are reversed", lambda: log_contains(server, "reversing slot relocations"), 60)
-        wait_until(
-            "slots relocate out of the full pool",
-            lambda: int(re.search(r"(\d+) of 1024", decommission(server, "status"))[1]) > 800,
-            90,
-        )
-        assert_readable(s3, bucket, keys, "after the relocation was reversed")

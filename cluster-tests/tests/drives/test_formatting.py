@@ -93,7 +93,7 @@ def test_each_storage_class_has_its_parity_on_the_drives():
                 record.record_key[9:].partition(b"\0")[0].decode(): (
                     record.location,
                     [(extent.k, extent.m) for extent in record.extents],
-                    drive.has_shards(record, drive.drive_index),
+                    drive.has_shards(record, drive.number),
                 )
                 for record in drive.records.values()
                 if record.record_key[8] == 1
@@ -114,6 +114,6 @@ def test_wide_set_stores_objects_of_one_mib_inline():
         server.stop()
         for drive in open_drives(server):
             found = {
-                (record.location, drive.has_shards(record, drive.drive_index)) for record in drive.records.values()
+                (record.location, drive.has_shards(record, drive.number)) for record in drive.records.values()
             }
             assert_equal(found, {(census.INLINE, True)}, "location and validity of the shards")

@@ -84,34 +84,30 @@ def test_nodes_can_share_a_state_directory():
 
 
 @pytest.mark.root
-def test_node_does_not_run_on_each_of_two_pools_in_turn():
+def test_node_does_not_write_on_each_half_of_its_drives_in_turn():
     @contextlib.contextmanager
     def offline(drives):
         with hide_drives(drives), read_only(drives[0]), read_only(drives[1]):
             yield
 
-    with Server(pools=(2, 2)) as server:
+    with Server(4) as server:
+        bucket = server.bucket()
         server.stop()
-        with offline(server.drives[2:]):
-            bucket = server.start().bucket()
-            server.kill()
-        with offline(server.drives[:2]), pytest.raises(AssertionError, match="outdated copy of the cluster state"):
-            server.start()
-        server.start().client().head_bucket(Bucket=bucket)
+        for half in (server.drives[2:], server.drives[:2]):
+            with offline(half):
+                server.clear_log()
+                server.start().client().head_bucket(Bucket=bucket)
+                assert log_contains(server, "starting read-only")
+                server.kill()
+        server.start().bucket()
 
 
-def test_check_rejects_changed_drive_arguments_beside_a_running_server():
-    with Server(pools=(4, 4)) as server:
-        first, second = server.drive_args
-        assert server.passes_check()
-        (server.drives[-1].parent / "drive5").mkdir()
-        server.add_pool(1)
-        server.add_pool(4)
-        weaker, equal = server.drive_args[2:]
-        for server.drive_args in ([first, second.replace("...4", "...5")], [first, second, weaker], [first]):
-            assert not server.passes_check(), server.drive_args
-        server.drive_args = [first, second, equal]
-        assert server.passes_check()
+def test_check_of_changed_drive_arguments_writes_nothing_beside_a_running_server():
+    with Server(groups=(4, 4)) as server:
+        server.add_group(4)
+        first, second, new = server.drive_args
+        for server.drive_args in ([first, second], [first], [first, second, new]):
+            assert server.passes_check(), server.drive_args
         assert not any(server.drives[-1].iterdir())
 
 

@@ -1,6 +1,6 @@
 """Drives of every supported format level keep opening. Older ones are refused and left unchanged.
 
-Never regenerate the archive of a released level in `fixtures/drives`. For a new level, add one:
+Never regenerate an archive in `fixtures/drives`. For a new level, add `level-N` and `level-N-relocating`:
 
     cd cluster-tests && PYTHONPATH=. ../.venv/bin/python tests/drives/test_stored_formats.py NAME
 """
@@ -13,7 +13,7 @@ import tarfile
 
 import pytest
 
-from harness import FIXTURES, KIB, MIB, SECRET, Server, assert_equal, assert_error, body, wait_until
+from harness import FIXTURES, KIB, MIB, SECRET, Server, assert_equal, assert_error, body, layout, wait_until
 from harness.admin_api import admin_request
 from harness.cli import ALIAS, client
 from harness.encryption import KEY, assert_start_fails, connect, sse_c_params
@@ -130,6 +130,25 @@ def list_versions(s3):
     return [[str(entry.get(field)) for field in fields] for entry in entries]
 
 
+def interrupt_change_of_width(server):
+    """Leaves the objects in namespace 1, in a paused change of width to namespace 2."""
+    layout.wait_until_online(server)
+    layout.apply(server, "--width", 3, "--force")
+    layout.wait_until_settled(server)
+    layout.admin_command(server, "jobs", "pause", "relocation")
+    layout.apply(server, "--width", 4)
+    wait_until("new keys go to namespace 2", lambda: "store the layout" not in str(layout.status(server)), 60)
+    server.stop()
+
+
+def finish_change_of_width(server):
+    assert_equal(layout.status(server)["widthChange"]["previousWidth"], 3)
+    layout.admin_command(server, "jobs", "resume", "relocation")
+    assert_equal(layout.wait_until_settled(server)["width"], 4)
+    wait_for_exact_usage(server, "objects", "versions")
+    server.stop()
+
+
 def write_archive(name):
     archive = ARCHIVES / f"{name}.tar.xz"
     assert not archive.exists(), f"{archive} exists and must not change"
@@ -141,6 +160,8 @@ def write_archive(name):
             write_objects(connect(secure))
             # A clean stop flushes the index. The kill at the end leaves the open uploads in the log.
             secure.stop()
+            if name.endswith("-relocating"):
+                interrupt_change_of_width(server.start())
             s3 = connect(secure.start())
             expected = {"uploads": [start_upload(s3, mode, "open") for mode in MODES], "versions": list_versions(s3)}
         (server.home / "expected.json").write_text(json.dumps(expected))
@@ -168,8 +189,7 @@ def fingerprint(*directories):
     }
 
 
-@pytest.mark.smoke
-@pytest.mark.parametrize("name", ["level-9"])
+@pytest.mark.parametrize("name", [pytest.param("level-9", marks=pytest.mark.smoke), "level-9-relocating"])
 def test_archived_drives_are_readable_and_healable(name):
     server, secure = create_servers()
     extract(name, server.home)
@@ -185,6 +205,9 @@ def test_archived_drives_are_readable_and_healable(name):
                 complete_upload(s3, upload)
             verify_objects(s3)
             secure.stop()
+            if name.endswith("-relocating"):
+                wait_for_exact_usage(server.start(), "objects", "versions")
+                finish_change_of_width(server)
             wipe_drive(server.drives[0])
             wait_healed(secure.start())
             verify_objects(connect(secure))

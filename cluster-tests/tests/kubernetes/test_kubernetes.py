@@ -47,7 +47,6 @@ class Installation:
         self.node, self.name = node, name
         self.values = {"image": {"repository": IMAGE}, "rootUser": USER, "rootPassword": PASSWORD}
         self.upgrade(**values)
-        self.replicas = node.get(f"statefulset/{name}")["spec"]["replicas"]
         self.address = node.get(f"service/{name}")["spec"]["clusterIP"] + ":9000"
         self.scheme = "https" if "tls" in values else "http"
         self.wait_until_healed()
@@ -57,6 +56,7 @@ class Installation:
         self.node.write("/tmp/values.json", json.dumps(self.values | values))
         self.node.shell(f"helm upgrade --install {self.name} /mnt/chart --values /tmp/values.json")
         self.values |= values
+        self.replicas = self.node.get(f"statefulset/{self.name}")["spec"]["replicas"]
 
     def run_client(self, arguments, user=USER, secret=PASSWORD):
         alias = f"MC_HOST_store={self.scheme}://{user}:{secret}@{self.address}"
@@ -125,12 +125,10 @@ def test_declared_user_has_only_the_declared_access(store):
     ]
 
 
-@pytest.mark.parametrize(
-    "values", [{"replicas": 5}, {"replicas": 3}, {"drivesPerNode": 4}, {"mode": "standalone"}], ids=str
-)
-def test_change_of_the_layout_is_rejected(node, store, values):
+@pytest.mark.parametrize("values", [{"replicas": 3}, {"drivesPerNode": 4}, {"mode": "standalone"}], ids=str)
+def test_unsafe_change_of_the_drives_is_rejected(node, store, values):
     before = node.get("statefulset/sarsen")["spec"]
-    with pytest.raises(AssertionError, match="the drives cannot change"):
+    with pytest.raises(AssertionError, match="the drives cannot change|drain them"):
         store.upgrade(**values)
     assert node.get("statefulset/sarsen")["spec"] == before
 
@@ -205,6 +203,29 @@ def test_cluster_returns_after_all_pods_stop(node, store, workload):
         poll("all pods are gone", lambda: not node.get("pods --selector app.kubernetes.io/instance=sarsen")["items"])
         node.shell("kubectl scale statefulset sarsen --replicas 4")
         store.wait_until_healed()
+
+
+def test_pod_is_added_and_removed_without_restarting_the_others(node, store, workload):
+    pod, containers = "sarsen-4.sarsen-svc.storage.svc.cluster.local:9000", store.list_containers()
+
+    def apply(flags=""):
+        store.client(f"admin layout apply {flags} store")
+        poll("the layout is settled", lambda: json.loads(store.client("admin layout status store --json"))["settled"])
+
+    with workload.running():
+        store.upgrade(replicas=5)
+        store.client(f"admin layout add store 'http://{pod}/data{{1...2}}'")
+        store.wait_until_healed()
+        apply()
+        assert store.list_shards("data1-sarsen-4")
+    with workload.running():
+        apply(f"--drain {pod}")
+        poll("the pod can stop", lambda: store.client("admin layout status store").count("safe to unplug") == 2)
+        store.upgrade(replicas=4, shrinkTo=4)
+        node.shell("kubectl delete pvc data1-sarsen-4 data2-sarsen-4 state-sarsen-4")
+        store.client(f"admin layout remove store {pod}")
+        store.wait_until_healed()
+    assert [it["containerID"] for it in store.list_containers()] == [it["containerID"] for it in containers]
 
 
 @pytest.fixture(scope="module")

@@ -79,7 +79,7 @@ def test_damaged_object_on_the_source_keeps_its_copy(migration):
 
 
 def test_erasure_set_on_empty_mount_points_causes_no_removal():
-    with Minio(pools=[12], variables={"MINIO_ERASURE_SET_DRIVE_COUNT": "4"}) as old, Server(1) as new:
+    with Minio(groups=[12], variables={"MINIO_ERASURE_SET_DRIVE_COUNT": "4"}) as old, Server(1) as new:
         migration = Migration(old, new)
         _, bucket = fill(migration, 30)
         for number in range(8):

@@ -55,8 +55,8 @@ def policy_with(**fields):
     return {"policies": [{"name": "own", "statements": [{"actions": ["s3:*"], **fields}]}]}
 
 
-def helm(*arguments, values):
-    command = [HELM, *arguments, CHART, "--namespace", "storage", "--values", "-"]
+def helm(*arguments, values, chart=CHART):
+    command = [HELM, *arguments, chart, "--namespace", "storage", "--values", "-"]
     return subprocess.run(command, input=yaml.safe_dump({**REQUIRED, **values}), capture_output=True, text=True)
 
 
@@ -149,6 +149,28 @@ def test_unsupported_values_are_rejected(values, message):
     result = helm("template", "sarsen", values=values)
     assert result.returncode != 0
     assert message in result.stderr
+
+
+@pytest.mark.parametrize(
+    ("installed", "requested", "message"),
+    [
+        ({}, {"replicas": 12, **TLS}, ""),
+        ({}, {"replicas": 3, "shrinkTo": 3}, ""),
+        ({"mode": "standalone"}, {"mode": "standalone", "replicas": 1}, ""),
+        ({"replicas": 12}, {"replicas": 3}, "from 12 to 3"),
+        ({}, {"replicas": 3, "shrinkTo": 4}, "drain them"),
+        ({}, {"replicas": 5, "shrinkTo": 4}, "set shrinkTo=0"),
+        ({"drivesPerNode": 2}, {"drivesPerNode": 4}, "the drives cannot change"),
+        ({}, {"mode": "standalone"}, "the drives cannot change"),
+    ],
+)
+def test_upgrade_can_only_add_pods_or_remove_confirmed_ones(installed, requested, message, tmp_path):
+    chart = shutil.copytree(CHART, tmp_path / "chart")
+    # This template stands in for the lookup, which needs Kubernetes.
+    check = '{{ include "sarsen.validateLayout" (dict "root" . "installed" .Values.global) }}'
+    (chart / "templates/upgrade.yaml").write_text(check)
+    result = helm("template", "sarsen", values={**requested, "global": render(installed)["StatefulSet"]}, chart=chart)
+    assert bool(result.returncode) == bool(message) and message in result.stderr, result.stderr
 
 
 def test_common_minio_values_reach_the_manifests():

@@ -12,7 +12,7 @@ from harness import BINARY, PASSWORD, USER, Server, assert_equal, wait_until
 from harness.certificates import openssl
 from harness.cluster.lab import Lab, Node, bind_mount_prefix, loopback
 from harness.cluster.probes import wait_for_warning
-from harness.pools import decommission
+from harness.layout import decommission
 
 ROOT_VARIABLES = {"SARSEN_ROOT_USER": USER, "SARSEN_ROOT_PASSWORD": PASSWORD}
 
@@ -64,15 +64,15 @@ def test_cluster_secret_goes_only_to_a_joining_node_at_its_configured_address():
 
     with Lab(3, 1) as lab:
         first, second, last = lab.nodes
-        pool = [pattern(first.port)]
+        arguments = [pattern(first.port)]
         for node in lab.nodes:
-            configure(node, pool, lab.front.home)
+            configure(node, arguments, lab.front.home)
         lab.start(first, second)
 
-        is_denied("127.0.0.2", second.port, pool, "did not send this request")
-        is_denied("127.0.0.2", last.port, pool, "connection back")
+        is_denied("127.0.0.2", second.port, arguments, "did not send this request")
+        is_denied("127.0.0.2", last.port, arguments, "connection back")
         _, unknown_port, _ = loopback(3)[0]
-        is_denied("127.0.0.1", unknown_port, [*pool, pattern(unknown_port)], "not that of a peer")
+        is_denied("127.0.0.1", unknown_port, [*arguments, pattern(unknown_port)], "not that of a peer")
         assert_equal(releases(), [], "audit records of sending the secret before the node joins")
 
         last.start()

@@ -3,10 +3,11 @@
 import subprocess
 import sys
 
-from harness import KIB, MIB, ROOT, Server, assert_equal, body, wait_until
+from harness import KIB, MIB, ROOT, Server, assert_equal, body, layout, wait_until
 from harness.encryption import assert_not_on_disk, assert_start_fails
 from harness.healing import PUBLIC_METRICS, run_census, wait_healed, wipe_drive
-from harness.pools import assert_bucket_contents, decommission, fill, wait_for_relocation
+from harness.layout import decommission
+from harness.objects import assert_bucket_contents, fill
 
 SHARE = "sarsen.share"
 
@@ -119,22 +120,21 @@ def test_damaged_or_foreign_shares_are_rewritten():
         assert_equal([file.read_bytes() for file in share_files], original, "rewritten share files")
 
 
-def test_secret_shares_move_to_the_remaining_pool_after_a_decommission():
-    with Server(pools=(8,), flags=["--allow-weaker-pool"], variables=PUBLIC_METRICS) as server:
+def test_secret_shares_move_to_the_remaining_group_after_a_decommission():
+    with Server(groups=(8,), variables={"SARSEN_ERASURE_SET_DRIVE_COUNT": "2"}) as server:
         s3, bucket = server.client(), server.bucket()
         stored = fill(s3, bucket, 20)
         server.stop()
-        server.add_pool(3)
-        server.start()
+        server.add_group(3)
+        layout.wait_until_filled(server.start(), 11)
         stolen = [*server.drives[:3], server.drives[8]]
         assert_equal(
             census_output(*stolen).count("the cluster secret is unavailable"),
             4,
-            "drives that census cannot decrypt when given fewer than half of each pool",
+            "drives that census cannot decrypt when given fewer than half of them",
         )
         decommission(server, "start", 0)
-        wait_until("the pool is empty", lambda: "empty" in decommission(server, "status").splitlines()[0], 120)
-        wait_for_relocation(server)
+        layout.wait_until_decommissioned(server, 0)
         server.stop()
         del server.drive_args[0]
         assert_equal(
@@ -142,4 +142,4 @@ def test_secret_shares_move_to_the_remaining_pool_after_a_decommission():
         )
         wipe_drive(server.drives[-1])
         server.start()
-        assert_bucket_contents(s3, bucket, stored, "without the larger pool and with one drive replaced")
+        assert_bucket_contents(s3, bucket, stored, "without the larger group and with one drive replaced")

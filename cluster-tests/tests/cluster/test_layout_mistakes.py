@@ -1,0 +1,149 @@
+"""Single faults and mistakes around layout changes cost no data, and are reported."""
+
+import shutil
+
+import pytest
+
+from harness import assert_equal, layout, wait_until
+from harness.admin_api import admin_request
+from harness.cluster.lab import Lab
+from harness.cluster.state import run_state_command
+from harness.dataset import fill, verify
+
+
+def assert_start_is_refused(node, message):
+    with pytest.raises(AssertionError, match=f"(?s)exited.*{message}"):
+        node.start()
+
+
+def add_nodes(lab, count, *flags):
+    """Registers and starts nodes with one drive each."""
+    first, added = lab.nodes[0], [lab.new_node(1) for _ in range(count)]
+    layout.run(first, "add", *flags, *(node.urls()[0] for node in added))
+    lab.start(*added)
+    layout.wait_until_online(first)
+    return added
+
+
+def test_mistyped_pattern_does_not_replace_the_drives_of_a_node():
+    with Lab(3, 1) as lab:
+        first = lab.start().nodes[0]
+        layout.run(first, "add", f"{first.endpoint}{first.new_drive()}")
+        layout.wait_until_online(first)
+        node = lab.nodes[1]
+        node.kill()
+        node.arguments = [f"{url}-typo" for url in lab.arguments]
+        assert_start_is_refused(node, "this path is not registered")
+        assert not list(node.home.glob("*-typo/sarsen.json"))
+
+
+def test_empty_nodes_do_not_create_a_deployment_beside_a_running_single_node():
+    with Lab(1, 1) as lab:
+        [first] = lab.start().nodes
+        stored, others = fill(first, 5), [lab.new_node(), lab.new_node()]
+        for node in others:
+            node.arguments = lab.drive_urls()
+            node.spawn()
+        with pytest.raises(AssertionError):
+            wait_until(
+                "a node is formatted", lambda: any((one.drives[0] / "sarsen.json").exists() for one in others), 8
+            )
+        layout.run(first, "add", "--address", first.address, *lab.drive_urls()[1:])
+        verify(others[0].wait(), *stored, "through a new node")
+
+
+def test_single_node_does_not_start_empty_from_its_spares():
+    with Lab(1, 1) as lab:
+        [node] = lab.nodes
+        node.variables["SARSEN_CLUSTER_SECRET"] = "ab" * 32
+        stored = fill(node.start(), 5)
+        layout.add_drives(node, 3)
+        node.kill()
+        unmounted = node.drives[0].rename(node.home / "unmounted")
+        # A container keeps nothing off its drives.
+        shutil.rmtree(node.home / ".sarsen")
+        assert_start_is_refused(node, "drives")
+        shutil.rmtree(node.drives[0], ignore_errors=True)
+        unmounted.rename(node.drives[0])
+        verify(node.start(), *stored, "with the drive mounted again")
+
+
+def test_empty_volume_does_not_replace_the_only_copy():
+    with Lab(1, 1) as lab:
+        [first] = lab.start().nodes
+        stored = fill(first, 5)
+        first.arguments = lab.arguments
+        add_nodes(lab, 2, "--address", first.address)
+        first.kill()
+        unmounted = first.drives[0].rename(first.home / "unmounted")
+        first.drives[0].mkdir()
+        assert_start_is_refused(first, "deployment")
+        first.drives[0].rmdir()
+        unmounted.rename(first.drives[0])
+        verify(first.start(), *stored, "with the drive mounted again")
+
+
+def test_drives_listed_node_by_node_get_rows_that_survive_a_node():
+    with Lab(3, 2) as lab:
+        for node in lab.nodes:
+            node.variables["SARSEN_ERASURE_SET_DRIVE_COUNT"] = "3"
+            node.arguments = [url for one in lab.nodes for url in one.urls()]
+        first = lab.start().nodes[0]
+        wait_until("a node may fail", lambda: admin_request(first, "GET", "info")["faultTolerance"]["read"]["nodes"])
+
+
+def test_rewritten_objects_survive_the_loss_of_the_only_old_drive():
+    with Lab(1, 1) as lab:
+        [node] = lab.start().nodes
+        old = node.drives[0]
+        layout.add_drives(node, 3)
+        layout.admin_command(node, "jobs", "pause", "relocation")
+        layout.apply(node, "--width", 4)
+        wait_until("new keys use the new rows", lambda: "store the layout" not in str(layout.status(node)))
+        stored = fill(node, 10)
+        shutil.rmtree(old.rename(node.home / "dead"), ignore_errors=True)
+        wait_until("the drive is offline", lambda: not layout.drives(node)[str(old)]["online"], 60)
+        layout.run(node, "remove", "--force", old)
+        wait_until("the change has ended", lambda: "widthChange" not in layout.status(node))
+        verify(node, *stored, "without the old drive")
+
+
+@pytest.mark.slow
+def test_node_whose_cluster_state_drive_died_is_not_counted_as_a_voter():
+    with Lab(3, 1) as lab:
+        first, second, _ = lab.start().nodes
+        dead = second.urls()[0]
+        layout.run(first, "add", f"{second.endpoint}{second.new_drive()}")
+        layout.wait_until_online(first)
+        shutil.rmtree(second.drives[0].rename(second.home / "dead"), ignore_errors=True)
+        wait_until("the drive is offline", lambda: not layout.drives(first)[dead]["online"], 60)
+        layout.apply(first, "--drain", dead)
+        layout.wait_for_reason(first, "that node cannot vote")
+        assert_equal(admin_request(first, "GET", "info")["faultTolerance"]["write"]["nodes"], 0, "nodes that may fail")
+        layout.run(first, "remove", "--force", dead)
+        second.kill()
+        second.arguments = [url for url in lab.drive_urls() if url != dead] + second.urls()[1:]
+        second.start()
+        wait_until(
+            "a node may fail", lambda: admin_request(first, "GET", "info")["faultTolerance"]["write"]["nodes"], 60
+        )
+
+
+@pytest.mark.slow
+def test_backup_from_before_an_exchange_of_all_nodes_is_restored():
+    with Lab(2, 1) as lab:
+        old = list(lab.start().nodes)
+        stored, backup = fill(old[0], 10), old[0].home / "backup"
+        run_state_command(old[0], "backup", old[0].address, backup)
+        new = add_nodes(lab, 2)
+        layout.apply(new[0], "--force", *(f"--drain={node.address}" for node in old))
+        wait_until(
+            "the old drives are safe to unplug",
+            lambda: sum(drive["safeToUnplug"] for drive in layout.drives(new[0]).values()) == 2,
+            240,
+        )
+        lab.kill()
+        assert "Restored" in run_state_command(new[0], "restore", backup)
+        lab.start(*new)
+        wait_until("the layout is confirmed", lambda: not layout.status(new[0])["unreportedNodes"], 60)
+        verify(new[1], *stored, "after the restore")
