@@ -256,6 +256,9 @@ def test_concurrent_key_derivations_are_limited():
     document = encrypt(b"{}", "another-secret")
     with Server(drives=1) as server, ThreadPoolExecutor(24) as pool:
 
+        def peak_mib():
+            return int(re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{server.process.pid}/status").read_text())[1]) // KIB
+
         def flood(secret):
             statuses = set(
                 pool.map(
@@ -265,11 +268,10 @@ def test_concurrent_key_derivations_are_limited():
                     range(24),
                 )
             )
-            return statuses, int(
-                re.search(r"VmHWM:\s*(\d+)", Path(f"/proc/{server.process.pid}/status").read_text())[1]
-            ) // KIB
+            return statuses, peak_mib()
 
-        for secret, status, peak_max in [("wrong", 403, 100), (PASSWORD, 400, 640)]:
+        # Unauthenticated requests must not start even one. The idle size is mostly the mapped binary.
+        for secret, status, peak_max in [("wrong", 403, peak_mib() + 32), (PASSWORD, 400, 640)]:
             statuses, peak = flood(secret)
             assert_equal(
                 (statuses, peak < peak_max),
