@@ -113,7 +113,5 @@ def test_wide_set_stores_objects_of_one_mib_inline():
             assert s3.get_object(Bucket=bucket, Key=key, Range="bytes=-70000")["Body"].read() == data[-70000:]
         server.stop()
         for drive in open_drives(server):
-            found = {
-                (record.location, drive.has_shards(record, drive.number)) for record in drive.records.values()
-            }
+            found = {(record.location, drive.has_shards(record, drive.number)) for record in drive.records.values()}
             assert_equal(found, {(census.INLINE, True)}, "location and validity of the shards")
