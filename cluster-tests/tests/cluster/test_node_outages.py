@@ -194,7 +194,7 @@ def test_deletes_during_an_outage_are_not_resurrected(lab, plan):
 @pytest.mark.min_nodes(4)
 @pytest.mark.slow
 def test_node_with_one_of_two_drives_serves_and_accepts_a_replacement():
-    """It can no longer persist Raft entries, so it fetches them from its peers."""
+    """It keeps its vote by excluding the failed drive from its Raft log (decision 0075)."""
     with Lab(4, 2) as lab:
         lab.start()
         stored = [fill(lab.nodes[0], 10)]
@@ -203,9 +203,9 @@ def test_node_with_one_of_two_drives_serves_and_accepts_a_replacement():
         shutil.rmtree(degraded.drives[1])
         stored += [fill(node, 10) for node in (other, degraded)]
         assert_equal(
-            "cannot store Raft records until a majority of its drives is writable" in degraded.log.read_text(),
+            "no longer storing the cluster state on this drive" in degraded.log.read_text(),
             True,
-            "the missing majority is logged",
+            "the exclusion is logged",
         )
         for bucket, want in stored:
             verify(degraded, bucket, want, "through the node with one remaining drive")
