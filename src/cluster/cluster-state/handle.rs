@@ -855,6 +855,22 @@ impl ClusterState {
         Box::pin(self.machine.set_mirror_drives(drives))
     }
 
+    /// Gives up this node's copy, so that its next start fetches a new one onto `drives`. `local` are
+    /// all of its drives. The caller must first confirm that the peers have a quorum.
+    ///
+    /// This node stores no further Raft records until it restarts, even after an error.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::TooFewDrives`] if one of `drives` rejects a write.
+    pub fn abandon_mirror(
+        &self,
+        drives: Vec<Arc<dyn Drive>>,
+        local: Vec<Arc<dyn Drive>>,
+    ) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(self.machine.abandon_mirror(drives, local))
+    }
+
     /// Stops Raft and the background tasks.
     pub fn close(&self) -> BoxFuture<'_, ()> {
         Box::pin(async move {

@@ -650,6 +650,15 @@ impl StateMachine {
         self.mirror.lock().await.set_members(drives).await
     }
 
+    pub(crate) async fn abandon_mirror(
+        &self,
+        drives: Vec<Arc<dyn drive::Drive>>,
+        local: Vec<Arc<dyn drive::Drive>>,
+    ) -> Result<(), Error> {
+        let _exclusive = self.snapshot_lock.lock().await;
+        self.mirror.lock().await.abandon(drives, local).await
+    }
+
     pub(crate) async fn refresh_mirror(&self) -> Result<(), Error> {
         self.mirror.lock().await.refresh_pair().await
     }

@@ -3,15 +3,19 @@
 //! The members are a record of the mirror. A change first copies all records to a majority of the
 //! new members, and then writes that record to a majority of the old ones and of the new ones. A
 //! start that can read either group therefore finds the change.
+//!
+//! Without a majority of the old members, the node abandons its copy instead (decision 0107).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drive::{Drive, Identity, Status};
+use bytes::Bytes;
+use drive::{Drive, Identity, MetaWrite, Status};
 use futures_util::future::BoxFuture;
 
-use super::{Mirror, PREFIX, RecordChange, record_key, scan_all, scan_within};
+use super::catch_up::{INCOMPLETE_KEY, encrypted_write};
+use super::{Mirror, PREFIX, RecordChange, SEQUENCE_GAP, record_key, scan_all, scan_within};
 use crate::error::Error;
 use crate::record_cipher::StateCipher;
 use crate::secret::ClusterSecret;
@@ -143,6 +147,32 @@ impl Mirror {
         self.pair.is_position_due = true;
         self.write(&record).await
     }
+
+    /// Gives up this copy, and makes `drives` the members of a new one, which the next start fetches
+    /// from the peers as a new installation. `local` are all of the node's drives.
+    ///
+    /// Every later write fails, even if this returns an error. The caller must prevent concurrent
+    /// snapshot writes.
+    pub(crate) async fn abandon(&mut self, drives: Drives, mut local: Drives) -> Result<(), Error> {
+        (self.drives, self.pair.excluded) = (Vec::new(), None);
+        let stored = StoredMembers::load(&mut local, &self.cipher).await;
+        self.sequence = self.sequence.max(stored.sequence) + SEQUENCE_GAP;
+        let members = serde_json::to_vec(&MirrorMembers::new(&drives).0).unwrap_or_default();
+        let key = record_key(MEMBERS_RECORD);
+        let members = encrypted_write(&self.cipher, key, self.sequence, &members);
+        let incomplete = MetaWrite {
+            key: Bytes::from_static(INCOMPLETE_KEY),
+            value: Some(Bytes::new()),
+        };
+        // The drives may lack acknowledged records, so all are marked before any counts as a member.
+        for write in [incomplete, members.map_err(|_| Error::TooFewDrives)?] {
+            for drive in &drives {
+                let written = drive.meta_write(vec![write.clone()]).await;
+                written.map_err(|_| Error::TooFewDrives)?;
+            }
+        }
+        Ok(())
+    }
 }
 
 #[cfg(test)]
@@ -150,6 +180,7 @@ mod tests {
     use drive::{Fault, MemoryDrive};
 
     use super::*;
+    use crate::mirror::{MirrorScan, PeerFallback};
 
     struct Node(Vec<MemoryDrive>, StateCipher);
 
@@ -190,6 +221,18 @@ mod tests {
                 .await
                 .ok()?;
             Some(records.remove("vote").unwrap_or_default())
+        }
+
+        /// Starts as a cluster node that has no recorded position. Returns its vote.
+        async fn start(&self) -> Option<(Mirror, Vec<u8>)> {
+            let scan = MirrorScan::read(
+                self.select(0x7f),
+                self.1.clone(),
+                PeerFallback::Available,
+                0,
+            );
+            let (mirror, mut records) = scan.await.ok()?.open().await.ok()?;
+            Some((mirror, records.remove("vote").unwrap_or_default()))
         }
     }
 
@@ -236,6 +279,48 @@ mod tests {
             node.attach(0x7f);
             assert_eq!(node.read(0x7f).await.unwrap(), b"new");
         }
+    }
+
+    /// Drive 2 misses the last vote, and then becomes a member of the new copy.
+    #[tokio::test]
+    async fn start_after_an_abandoned_copy_never_returns_an_outdated_vote() {
+        for members in [0b100_u8, 0b1100, 0b1_1100, 0b1000] {
+            for online in 0..0x20 {
+                let (node, mut mirror) = Node::new().await;
+                mirror.set_members(node.select(0b111)).await.unwrap();
+                node.attach(0b011);
+                write(&mut mirror, "last").await;
+                node.attach(0b111_1100);
+                mirror
+                    .abandon(node.select(members), node.select(0x7f))
+                    .await
+                    .unwrap();
+                node.attach(0x7f);
+                assert!(mirror.write(&[]).await.is_err());
+                node.attach(online);
+                let vote = node.start().await.map(|(_, vote)| vote);
+                assert_ne!(vote.as_deref(), Some(&b"old"[..]), "{members:b} {online:b}");
+                if online & members == members {
+                    assert_eq!(vote, Some(Vec::new()), "{members:b} {online:b}");
+                }
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn returning_members_do_not_restore_an_abandoned_copy() {
+        let (node, mut mirror) = Node::new().await;
+        mirror.set_members(node.select(0b111)).await.unwrap();
+        node.attach(0b1100);
+        // A node that started without these drives does not know their sequence numbers.
+        let mut detached = Mirror::without_drives(node.1.clone());
+        detached
+            .abandon(node.select(0b1100), node.select(0x7f))
+            .await
+            .unwrap();
+        write(&mut node.start().await.unwrap().0, "new").await;
+        node.attach(0x7f);
+        assert_eq!(node.start().await.unwrap().1, b"new");
     }
 
     #[tokio::test]

@@ -346,8 +346,8 @@ fn list_delays(drives: &Drives, admin: &ClusterAdmin, state: &State) -> Vec<Stri
                  node drain"
             }
             _ if drive.lost && !drive.online && without_log.contains(&entry.node) => {
-                "held its node's copy of the cluster state, so that node cannot vote; replace it, or \
-                 remove it with --force and restart the node"
+                "held its node's copy of the cluster state, so that node cannot vote until its data \
+                 has moved and the node has restarted on its other drives"
             }
             _ if drive.role == "drained" && !drive.safe_to_unplug => &format!(
                 "holds no objects, but {}",

@@ -55,6 +55,17 @@ fn choose_members(layout: &Layout, usable: Vec<u16>) -> Vec<u16> {
         .unwrap_or(usable)
 }
 
+/// Returns whether a node that cannot store Raft records should start a new copy on `chosen`: all of
+/// these are online, and the members that it has given up leave no majority.
+fn needs_new_copy(members: &[u16], chosen: &[u16], is_online: impl Fn(u16) -> bool) -> bool {
+    let gone = members
+        .iter()
+        .filter(|drive| !chosen.contains(drive) && !is_online(**drive));
+    !chosen.is_empty()
+        && chosen.iter().all(|drive| is_online(*drive))
+        && 2 * gone.count() >= members.len()
+}
+
 /// What the local drives should hold.
 #[derive(PartialEq)]
 struct Target {
@@ -96,8 +107,8 @@ impl DriveSync {
         this
     }
 
-    /// Returns when the cluster state closes. Restarts the node when it gains its first peer, or loses
-    /// its last.
+    /// Returns when the cluster state closes. Restarts the node when it gains its first peer, loses
+    /// its last, or needs a new copy of the cluster state.
     pub(crate) async fn run(mut self, control: Arc<ServiceControl>) {
         let mut changes = self.cluster_state.watch_applied();
         let mut seen = String::new();
@@ -121,7 +132,7 @@ impl DriveSync {
                 .options
                 .has_parity
                 .store(has_parity, Ordering::Relaxed);
-            if self.prepare_mode_change().await {
+            if self.prepare_mode_change().await || self.prepare_new_copy(&state).await {
                 return control.restart_unless_stopping();
             }
             if !self.cluster_state.is_read_only()
@@ -157,6 +168,63 @@ impl DriveSync {
             tracing::warn!("other nodes were added; restarting as a cluster node");
         }
         true
+    }
+
+    /// Abandons a copy of the cluster state whose drives are lost. Returns whether the node must restart.
+    async fn prepare_new_copy(&self, state: &State) -> bool {
+        let cluster_state = &self.cluster_state;
+        if !cluster_state.lacks_drives() || cluster_state.is_read_only() || self.host.is_none() {
+            return false;
+        }
+        let chosen = choose_members(&state.layout, self.usable_drives());
+        let members = self
+            .local_drives()
+            .filter(|(_, handle)| handle.stores_state());
+        let members = Vec::from_iter(members.map(|(drive, _)| drive));
+        let is_online = |drive| {
+            let handle = self.topology.drive(drive);
+            handle.is_some_and(|handle| handle.status() == Status::Online)
+        };
+        // A forced recovery may need the remains of this copy while the peers have no quorum.
+        if !needs_new_copy(&members, &chosen, is_online)
+            || !self.topology.can_start_from(&chosen)
+            || cluster_state.barrier().await.is_err()
+        {
+            return false;
+        }
+        tracing::warn!(
+            "the drives with this node's copy of the cluster state are lost; restarting to fetch a new copy"
+        );
+        let abandoned =
+            cluster_state.abandon_mirror(self.select_drives(&chosen), self.topology.drives());
+        match abandoned.await {
+            Ok(()) => {
+                self.set_members(&chosen);
+                self.update_shares().await;
+            }
+            Err(error) => {
+                tracing::warn!(%error, "failed to prepare the drives for a new copy of the cluster state")
+            }
+        }
+        true
+    }
+
+    fn select_drives(&self, numbers: &[u16]) -> Vec<Arc<dyn Drive>> {
+        let drives = self
+            .local_drives()
+            .filter(|(drive, _)| numbers.contains(drive));
+        drives.map(|(_, handle)| Arc::clone(handle) as _).collect()
+    }
+
+    fn set_members(&self, members: &[u16]) {
+        for (drive, handle) in self.local_drives() {
+            handle.set_stores_state(members.contains(&drive));
+        }
+    }
+
+    async fn update_shares(&self) -> bool {
+        !matches!(self.topology.secret_location, SecretLocation::Shares)
+            || update_shares(&self.topology).await
     }
 
     fn attach_new_drives(&mut self) {
@@ -213,10 +281,7 @@ impl DriveSync {
             self.local_drives()
                 .filter(|(_, handle)| !handle.stores_state()),
         );
-        let is_done = has_moved
-            && is_persisted
-            && (!matches!(self.topology.secret_location, SecretLocation::Shares)
-                || update_shares(&self.topology).await);
+        let is_done = has_moved && is_persisted && self.update_shares().await;
         if is_done {
             *self.topology.released_drives.lock() =
                 released.iter().map(|(drive, _)| *drive).collect();
@@ -237,19 +302,14 @@ impl DriveSync {
         if self.cluster_state.is_detached() {
             return is_unchanged;
         }
-        let drives = self
-            .local_drives()
-            .filter(|(drive, _)| members.contains(drive));
-        let drives = Vec::from_iter(drives.map(|(_, handle)| Arc::clone(handle) as Arc<dyn Drive>));
+        let drives = self.select_drives(members);
         if let Err(error) = self.cluster_state.set_mirror_drives(drives).await {
             if !is_unchanged {
                 tracing::warn!(%error, "failed to move the cluster state between this node's drives; will retry");
             }
             return false;
         }
-        for (drive, handle) in self.local_drives() {
-            handle.set_stores_state(members.contains(&drive));
-        }
+        self.set_members(members);
         true
     }
 }
@@ -259,6 +319,25 @@ mod tests {
     use layout::DriveEntry;
 
     use super::*;
+
+    #[test]
+    fn new_copy_starts_only_when_vacated_drives_leave_no_majority() {
+        for (members, chosen, online, expected) in [
+            (0..1, 1..2, 1..2, true),
+            (0..4, 2..4, 2..4, true),
+            // The offline drives have not been given up yet.
+            (0..4, 0..4, 2..4, false),
+            (0..4, 1..4, 2..4, false),
+            // The copy can move.
+            (0..4, 1..4, 1..4, false),
+            (0..4, 2..4, 1..4, false),
+            (0..1, 0..0, 0..0, false),
+        ] {
+            let (members, chosen) = (Vec::from_iter(members), Vec::from_iter(chosen));
+            let is_needed = needs_new_copy(&members, &chosen, |drive| online.contains(&drive));
+            assert_eq!(is_needed, expected, "{members:?} {chosen:?} {online:?}");
+        }
+    }
 
     #[test]
     fn cluster_state_prefers_used_drives_to_spares_and_those_to_vacated_ones() {

@@ -84,6 +84,17 @@ impl Topology {
         members.map(|handle| Arc::clone(handle) as _).collect()
     }
 
+    /// Returns whether a start finds one of these local drives, through its arguments or its record.
+    pub(crate) fn can_start_from(&self, drives: &[u16]) -> bool {
+        let mut handles = drives.iter().filter_map(|drive| self.drive(*drive));
+        self.record_dir.is_some()
+            || handles.any(|handle| {
+                self.arguments
+                    .local_paths()
+                    .any(|path| path == handle.path())
+            })
+    }
+
     /// Returns the local drives that must not be unplugged or removed even if they are empty, each with
     /// cause and remedy.
     pub(crate) fn pinned_drives(&self) -> Vec<(u16, String)> {
