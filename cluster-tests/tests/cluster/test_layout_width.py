@@ -6,6 +6,7 @@ import time
 import pytest
 
 from harness import KIB, assert_equal, layout, shard_files, wait_until
+from harness.jobs import Job
 from harness.cli import ALIAS, client
 from harness.cluster.content import Content, new_load
 from harness.cluster.lab import Lab
@@ -37,6 +38,8 @@ def change_width_except_for_one_slot(node, bucket, width):
     layout.wait_until_online(node)
     layout.apply(node, "--width", width)
     wait_for_pending_slots(node, 1)
+    job, cause = Job(node, "relocation"), f"an open multipart upload keeps {bucket}/open"
+    wait_until("the job names the upload", lambda: any(cause in str(one["lastError"]) for one in job.list()), 60)
     return upload
 
 

@@ -103,6 +103,13 @@ impl Job for RelocationJob<'_> {
             stats.remaining - before.remaining,
             "a key could not be moved yet; the next pass retries it",
         );
+        progress.record_errors(
+            stats.open_uploads - before.open_uploads,
+            format_args!(
+                "an open multipart upload keeps {} at the old width; complete or abort it",
+                stats.last_open_upload
+            ),
+        );
         if has_more {
             self.pass = Some(pass);
             return Ok(Step::Continue);

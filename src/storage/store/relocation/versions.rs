@@ -3,7 +3,7 @@
 //! A lost version arrives without its unreadable shards, so it stays listed and reported. Readable
 //! parts and the content that the version overwrote move with it (decision 0033).
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -52,33 +52,46 @@ pub(crate) struct StagedCopy {
 }
 
 /// Staged copies, by the sequence number of the record in the source set.
-type StagedCopies = HashMap<SequenceNumber, StagedCopy>;
+pub(crate) type StagedCopies = HashMap<SequenceNumber, StagedCopy>;
 
 impl KeyRelocation {
-    /// Stages copies of the large versions without locking the key. A copy is wasted if its version
+    /// Adds copies of the large versions without locking the key. A copy is wasted if its version
     /// changes meanwhile.
-    pub(crate) async fn copy_large(&self) -> Result<StagedCopies, Error> {
-        let mut copies = self.copy_lost().await?;
-        let mut large = self.source.read_history(&self.key_location()).await?;
+    pub(crate) async fn copy_large(&self, copies: &mut StagedCopies) -> Result<(), Error> {
+        let loc = self.key_location();
+        let mut large = self.source.read_history(&loc).await?;
+        drop_outdated(copies, &large);
         large.retain(|header| is_large(header) && !copies.contains_key(&header.seq));
         // An open upload can keep the key in the source for days, and each pass would copy it
         // again.
         let upload = newest_upload(&self.source, self.bucket, &self.key, self.location.slot);
         if large.is_empty() || upload.await?.is_some() {
-            return Ok(copies);
+            return Ok(());
         }
         for header in large {
-            copies.insert(header.seq, self.stage_copy(&header, false).await?);
+            match self.stage_copy(&header, false).await {
+                Ok(copy) => drop(copies.insert(header.seq, copy)),
+                Err(error) => {
+                    // The shards of an overwritten version can be deleted while they are read.
+                    let history = self.source.read_history(&loc).await?;
+                    if history.iter().any(|current| current.seq == header.seq) {
+                        return Err(error);
+                    }
+                }
+            }
         }
-        Ok(copies)
+        Ok(())
     }
 
     /// Moves all versions, unless the key has already moved or must stay. The caller holds the
     /// relocation lock.
+    ///
+    /// Returns `None` if a large version has no copy, unless `may_copy_large` is set.
     pub(crate) async fn move_versions(
         &self,
-        mut copies: StagedCopies,
-    ) -> Result<MoveOutcome, Error> {
+        copies: &mut StagedCopies,
+        may_copy_large: bool,
+    ) -> Result<Option<MoveOutcome>, Error> {
         let loc = self.key_location();
         let (source, target) = self.read_both(&loc).await?;
         let was_in_source = !source.live_versions().is_empty();
@@ -89,23 +102,25 @@ impl KeyRelocation {
             let has_given_up = self.source.has_given_up(loc.slot);
             let is_absent =
                 !source_owns && !was_in_source && (source.all_responded || has_given_up);
-            return Ok(if is_absent {
+            return Ok(Some(if is_absent {
                 MoveOutcome::Absent
             } else {
                 MoveOutcome::Remaining
-            });
+            }));
         }
         let key = &self.key;
         let slot = self.location.slot;
-        let missing =
-            |header: &&RecordHeader| is_large(header) && !copies.contains_key(&header.seq);
-        if versions.iter().any(|header| missing(&header))
-            || !source.recovered.history.presumed.is_empty()
+        if !source.recovered.history.presumed.is_empty()
             || newest_upload(&self.source, self.bucket, key, slot)
                 .await?
                 .is_some()
         {
-            return Ok(MoveOutcome::Remaining);
+            return Ok(Some(MoveOutcome::Remaining));
+        }
+        drop_outdated(copies, &versions);
+        let is_missing = |header| is_large(header) && !copies.contains_key(&header.seq);
+        if !may_copy_large && versions.iter().any(is_missing) {
+            return Ok(None);
         }
         let mut releases = Vec::new();
         for header in &versions {
@@ -122,7 +137,7 @@ impl KeyRelocation {
         source.delete_versions(&versions).await?;
         source.write_barrier(source.max_created_seq()).await?;
         self.source.counters.count_moved_key(&versions);
-        Ok(MoveOutcome::Moved)
+        Ok(Some(MoveOutcome::Moved))
     }
 
     /// Commits a staged copy in the target set.
@@ -232,7 +247,7 @@ impl KeyRelocation {
     }
 
     /// Copies what remains of the key's lost versions, once the grace period has passed.
-    async fn copy_lost(&self) -> Result<StagedCopies, Error> {
+    pub(crate) async fn copy_lost(&self) -> Result<StagedCopies, Error> {
         let loc = self.key_location();
         let mut copies = StagedCopies::new();
         let since = self
@@ -381,6 +396,13 @@ impl KeyRelocation {
             .then_some(())
             .ok_or(DESTINATION_DEGRADED)
     }
+}
+
+/// Drops the copies of records that were superseded. One with parts locks the upload, which the next
+/// copy of the same version needs.
+fn drop_outdated(copies: &mut StagedCopies, versions: &[RecordHeader]) {
+    let current = HashSet::<_>::from_iter(versions.iter().map(|header| header.seq));
+    copies.retain(|seq, copy| copy.lost.is_some() || current.contains(seq));
 }
 
 /// Returns whether a version's data is copied before its key is locked.

@@ -23,6 +23,9 @@ use crate::store::Store;
 
 /// How many keys are moved concurrently.
 const MOVE_CONCURRENCY: usize = 8;
+/// How often the large versions of a key are copied while clients can change it. What arrives during
+/// the last round is copied while the key's writers wait.
+const COPY_ROUNDS: usize = 3;
 /// The maximum number of record keys that one step visits.
 const KEYS_PER_STEP_MAX: usize = 512;
 
@@ -35,6 +38,10 @@ pub struct RelocationPassStats {
     pub moved: u64,
     /// Keys that could not be moved yet. The next pass retries them.
     pub remaining: u64,
+    /// Open multipart uploads that keep their keys in the source sets.
+    pub open_uploads: u64,
+    /// The bucket and key of the last of these.
+    pub last_open_upload: String,
     /// The slots that have no keys left in their source namespace, each with the lease epoch under which
     /// that was verified.
     pub finished_slots: Vec<(Slot, Epoch)>,
@@ -188,6 +195,9 @@ impl<'a> Relocator<'a> {
                         {
                             empty_slots.remove(&slot);
                             if !replicas.is_deleted() {
+                                stats.open_uploads += 1;
+                                let object = relocation.key_location().record_key;
+                                stats.last_open_upload = relocation.source.object_name(&object);
                                 self.clean_up_upload(&relocation, Arc::new(record_key), &replicas)
                                     .await;
                             }
@@ -338,9 +348,18 @@ impl<'a> Relocator<'a> {
     }
 
     async fn try_move_key(self, relocation: &KeyRelocation) -> Result<MoveOutcome, Error> {
-        let copies = relocation.copy_large().await?;
-        let (_guard, _pins) = self.store.lock_relocation(relocation).await?;
-        relocation.move_versions(copies).await
+        let mut copies = relocation.copy_lost().await?;
+        for round in 1..=COPY_ROUNDS {
+            relocation.copy_large(&mut copies).await?;
+            let (_guard, _pins) = self.store.lock_relocation(relocation).await?;
+            if let Some(outcome) = relocation
+                .move_versions(&mut copies, round == COPY_ROUNDS)
+                .await?
+            {
+                return Ok(outcome);
+            }
+        }
+        Ok(MoveOutcome::Remaining)
     }
 }
 

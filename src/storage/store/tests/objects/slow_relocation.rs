@@ -1,13 +1,16 @@
-//! A slot without live keys finishes its relocation in one pass, even if a source drive is slow.
+//! Slow source drives do not keep a relocation from finishing.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use drive::{Discard, Drive, Fence};
-use store::StoreServices;
+use store::{StoreServices, Versioning};
 use types::Slot;
 
-use crate::fixture::{Fixture, delete, grant, headers, put, quiesce, record_key, slot_of};
+use crate::fixture::{
+    Fixture, content, delete, get, grant, headers, put, put_params, quiesce, record_key, slot_of,
+    try_put,
+};
 use crate::lease_change::HookedDrive;
 use crate::relocation::run_pass;
 use crate::uploads::{abort, create};
@@ -60,5 +63,42 @@ async fn superseded_record_does_not_delay_relocation() {
         }
         assert_finishes_in_one_pass(&source).await;
         assert!(headers(&source.drives[3], "k").await.contains(&object));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn key_moves_although_it_gains_large_versions_faster_than_they_are_copied() {
+    for versioning in [Versioning::Off, Versioning::Enabled] {
+        let source = Fixture::new(2, 2);
+        let mut last = content(200 << 10, 0);
+        put(&source.store(1), "k", &last).await;
+        let mut slow = TwoWidths::from_old(&source, 2, 1).config(Stage::Relocating);
+        for (drive, original) in slow.drives.iter_mut().zip(&source.drives) {
+            *drive = Arc::new(HookedDrive::with_read_delay(original, READ_DELAY / 100));
+        }
+        let store = slow.start(StoreServices::fixture());
+        grant(&store, 2);
+        let has_finished = std::cell::Cell::new(false);
+        let write = async {
+            for seed in (1..).take_while(|_| !has_finished.get()) {
+                let next = content(200 << 10, seed);
+                let params = store::PutParams {
+                    versioning,
+                    ..put_params(next.len())
+                };
+                if try_put(&store, "k", &params, &next).await.is_ok() {
+                    last = next;
+                }
+                tokio::time::sleep(READ_DELAY / 1000).await;
+            }
+        };
+        let relocate = async {
+            let stats = run_pass(store.relocator()).await;
+            has_finished.set(true);
+            stats
+        };
+        let ((), stats) = tokio::join!(write, relocate);
+        assert_eq!(stats.moved, 1, "{versioning:?}");
+        assert_eq!(get(&store, "k").await.unwrap(), last);
     }
 }
