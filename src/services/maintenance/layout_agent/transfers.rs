@@ -24,7 +24,7 @@ const ROUNDS_MAX: usize = 8;
 const RETRY_DELAY_MIN: Duration = Duration::from_secs(1);
 const RETRY_DELAY_MAX: Duration = Duration::from_secs(30);
 
-/// How often a drive is checked for data of retired namespaces.
+/// How often a purged drive is checked for having gone offline, or for another retired namespace.
 const RETIRED_POLL_INTERVAL: Duration = Duration::from_secs(3);
 
 /// Every attempt to merge restarts the target's rebuild, so the delay must outgrow its duration.
@@ -217,8 +217,17 @@ impl Agent {
             }
         }
         drop(state);
-        sleep(RETIRED_POLL_INTERVAL).await;
-        Some(())
+        loop {
+            sleep(RETIRED_POLL_INTERVAL).await;
+            let layout = &self.cluster_state.view().layout;
+            if matches!(mover.drive_status(drive), Status::Offline(_))
+                || layout
+                    .retired_namespaces()
+                    .any(|namespace| !purged.contains(&namespace))
+            {
+                return Some(());
+            }
+        }
     }
 
     /// Deletes slots of a namespace from a drive. The confirmed layout in `state` must not need them.
