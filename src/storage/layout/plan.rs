@@ -88,6 +88,17 @@ impl Preview {
             || levels
                 .any(|(before, after)| after.reads < before.reads || after.writes < before.writes)
     }
+
+    /// Returns whether a single failure of a drive, node, rack or zone stops reads or writes only
+    /// afterwards.
+    pub fn creates_single_point_of_failure(&self) -> bool {
+        let ends = |before: usize, after: usize| before > 0 && after == 0;
+        let mut levels = self.before.tolerance.iter().zip(self.after.tolerance);
+        ends(self.before.geometry.parity(), self.after.geometry.parity())
+            || levels.any(|(before, after)| {
+                ends(before.reads, after.reads) || ends(before.writes, after.writes)
+            })
+    }
 }
 
 /// The reason why [`Edits`] cannot be applied.

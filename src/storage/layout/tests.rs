@@ -447,6 +447,26 @@ fn fifth_node_takes_a_fifth_of_the_data_and_can_be_drained_again() {
 }
 
 #[test]
+fn only_the_loss_of_all_tolerance_creates_a_single_point_of_failure() {
+    // Rows of eight drives with parity 4, on eight nodes with four drives each.
+    let deployment = Deployment::new(8, 4, (4, 4));
+    for (remaining, expected) in [(4, false), (2, true)] {
+        let drives = deployment.layout.present_drives();
+        let leaving = drives.filter(|(_, entry)| entry.node >= remaining);
+        let edits = Edits {
+            drain: leaving.map(|(drive, _)| drive).collect(),
+            ..Edits::default()
+        };
+        let preview = deployment
+            .layout
+            .preview(&edits, &deployment.facts)
+            .unwrap();
+        assert!(preview.lowers_tolerance());
+        assert_eq!(preview.creates_single_point_of_failure(), expected);
+    }
+}
+
+#[test]
 fn preview_reports_lower_tolerance_and_refuses_what_does_not_fit() {
     let mut deployment = Deployment::new(3, 2, (2, 1));
     let drain = |deployment: &Deployment, drives: &[u16]| {

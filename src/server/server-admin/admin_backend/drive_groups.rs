@@ -41,7 +41,7 @@ pub(super) fn status(
 }
 
 /// Drains a comma-separated list of groups. MinIO's clients cannot pass `force`, so the request
-/// itself confirms a lower fault tolerance.
+/// itself confirms a lower fault tolerance, but not the loss of all of it.
 pub(super) async fn decommission(
     names: &str,
     admin: &ClusterAdmin,
@@ -75,6 +75,18 @@ pub(super) async fn decommission(
         .map_err(map_planning_error)?
         .map_err(invalid_argument)?;
     let (width, lowers_tolerance) = (preview.after.geometry.drives(), preview.lowers_tolerance());
+    if preview.creates_single_point_of_failure() {
+        let is_same = width == preview.before.geometry.drives();
+        let option = if is_same {
+            String::new()
+        } else {
+            format!(" --width {width}")
+        };
+        return Err(invalid_argument(format!(
+            "without these drives, a single failure would stop reads or writes; add drives or \
+             nodes, or confirm with `sarsen admin layout apply --force{option} --drain`"
+        )));
+    }
     ctx.propose(Command::Layout(preview.change)).await?;
     tracing::info!(groups = names, width, "started to decommission drives");
     if lowers_tolerance {
