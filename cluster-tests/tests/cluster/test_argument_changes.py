@@ -104,6 +104,15 @@ def retrying_client(node):
         return node.client(retries={"max_attempts": 10, "mode": "standard"})
 
 
+def interrupt_start_without_majority(new, offline):
+    """Kills `new` while it waits for `offline`, and then starts both."""
+    new.spawn()
+    wait_for_warning(new, "waiting for a majority")
+    new.kill()
+    offline.spawn()
+    new.start()
+
+
 @contextlib.contextmanager
 def without_client_errors(nodes, seed):
     """Runs a workload during the block. No request may fail, and existing objects must survive."""
@@ -189,11 +198,7 @@ def test_new_drives_of_two_groups_survive_an_interrupted_start():
         offline.kill()
         for drive in new.home.glob("group*/*"):
             wipe_drive(drive)
-        new.spawn()
-        wait_for_warning(new, "waiting for a majority")
-        new.kill()
-        offline.spawn()
-        new.start()
+        interrupt_start_without_majority(new, offline)
         assert_bucket_contents(retrying_client(new), bucket, stored, "through the new node")
 
 
@@ -216,11 +221,7 @@ def test_replacement_node_persists_its_ids_before_raft_is_available():
         for drive in new.home.glob("group*/*"):
             wipe_drive(drive)
         survivor.spawn()
-        new.spawn()
-        wait_for_warning(new, "waiting for a majority")
-        new.kill()
-        offline.spawn()
-        new.start()
+        interrupt_start_without_majority(new, offline)
         assert_bucket_contents(retrying_client(new), bucket, stored, "through the new node")
 
 

@@ -7,6 +7,7 @@ import pytest
 from harness import assert_equal, layout, wait_until
 from harness.admin_api import admin_request
 from harness.cluster.lab import Lab
+from harness.cluster.probes import wait_for_warning
 from harness.cluster.state import run_state_command
 from harness.dataset import fill, verify
 
@@ -23,6 +24,10 @@ def add_nodes(lab, count, *flags):
     lab.start(*added)
     layout.wait_until_online(first)
     return added
+
+
+def count_tolerated_nodes(node):
+    return admin_request(node, "GET", "info")["faultTolerance"]["write"]["nodes"]
 
 
 def test_mistyped_pattern_does_not_replace_the_drives_of_a_node():
@@ -50,6 +55,21 @@ def test_empty_nodes_do_not_create_a_deployment_beside_a_running_single_node():
             )
         layout.run(first, "add", "--address", first.address, *lab.drive_urls()[1:])
         verify(others[0].wait(), *stored, "through a new node")
+
+
+def test_new_majority_waits_for_a_first_node_that_restarts_with_widened_arguments():
+    with Lab(2, 1) as lab:
+        old = list(lab.start().nodes)
+        stored = fill(old[0], 5)
+        lab.kill()
+        new = [lab.new_node() for _ in range(3)]
+        for node in lab.nodes:
+            node.arguments = lab.drive_urls()
+        for node in new:
+            node.spawn()
+        wait_for_warning(new[0], "waiting for the first node")
+        lab.start(*old)
+        verify(new[0].wait(), *stored, "through a new node")
 
 
 def test_single_node_does_not_start_empty_from_its_spares():
@@ -109,24 +129,48 @@ def test_rewritten_objects_survive_the_loss_of_the_only_old_drive():
 
 
 @pytest.mark.slow
-def test_node_whose_cluster_state_drive_died_is_not_counted_as_a_voter():
-    with Lab(3, 1) as lab:
+@pytest.mark.parametrize(
+    ("drives", "dead", "restarts"),
+    [(1, 1, False), pytest.param(1, 1, True, marks=pytest.mark.slow), pytest.param(4, 2, True, marks=pytest.mark.slow)],
+)
+def test_node_votes_again_after_its_cluster_state_drives_were_given_up(drives, dead, restarts):
+    with Lab(3, drives) as lab:
         first, second, _ = lab.start().nodes
-        dead = second.urls()[0]
-        layout.run(first, "add", f"{second.endpoint}{second.new_drive()}")
+        stored, lost = fill(first, 5), second.urls()[:dead]
+        layout.run(first, "add", *(f"{second.endpoint}{second.new_drive()}" for _ in lost))
         layout.wait_until_online(first)
-        shutil.rmtree(second.drives[0].rename(second.home / "dead"), ignore_errors=True)
-        wait_until("the drive is offline", lambda: not layout.drives(first)[dead]["online"], 60)
-        layout.apply(first, "--drain", dead)
-        layout.wait_for_reason(first, "that node cannot vote")
-        assert_equal(admin_request(first, "GET", "info")["faultTolerance"]["write"]["nodes"], 0, "nodes that may fail")
-        layout.run(first, "remove", "--force", dead)
+        for drive in second.drives[:dead]:
+            drive.rename(drive.with_name(f"dead-{drive.name}"))
+            drive.touch()
+        wait_until("the drives are offline", lambda: not any(layout.drives(first)[url]["online"] for url in lost), 60)
+        if restarts:
+            second.kill()
+            second.spawn()
+        wait_until("no node may fail", lambda: not count_tolerated_nodes(first), 60)
+        layout.apply(first, *(f"--drain={url}" for url in lost))
+        wait_until("a node may fail", lambda: count_tolerated_nodes(first), 240)
+        first.kill()
+        second.bucket()
+        verify(second, *stored, "without the first node")
+
+        # The abandoned copy must not take over again.
         second.kill()
-        second.arguments = [url for url in lab.drive_urls() if url != dead] + second.urls()[1:]
-        second.start()
-        wait_until(
-            "a node may fail", lambda: admin_request(first, "GET", "info")["faultTolerance"]["write"]["nodes"], 60
-        )
+        for drive in second.drives[:dead]:
+            drive.unlink()
+            drive.with_name(f"dead-{drive.name}").rename(drive)
+        second.start().bucket()
+
+
+def test_decommission_that_leaves_a_single_point_of_failure_needs_confirmation():
+    with Lab(3, 1) as lab:
+        first = lab.start().nodes[0]
+        new = lab.new_node(4)
+        layout.run(first, "add", f"{new.endpoint}{new.home}/drive{{1...4}}")
+        new.start()
+        layout.wait_until_online(first)
+        with pytest.raises(AssertionError, match="a single failure would stop reads or writes"):
+            layout.decommission(first, "start", 0)
+        assert layout.status(first)["settled"]
 
 
 @pytest.mark.slow

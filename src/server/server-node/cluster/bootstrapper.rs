@@ -20,7 +20,7 @@ use quorum::bootstrap::{Acceptor, PaxosRequest, PaxosResponse as Vote, Proposer,
 use rpc::{JOIN_ALPN, JoinError, JoinKey};
 use server_host::clock_ms;
 use tokio::task::spawn_blocking;
-use tokio::time::{sleep, timeout};
+use tokio::time::{Instant, sleep, timeout};
 use types::{DeploymentId, NodeId};
 
 use crate::cluster::ResolvedConfig;
@@ -40,6 +40,9 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
 const CALLBACK_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time limit for confirming that the local layout is current. Below [`RESPONSE_TIMEOUT`].
 const LAYOUT_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a majority of empty nodes waits for the first node. If the arguments were widened, that
+/// node has the data, and may be restarting.
+const FIRST_NODE_TIMEOUT: Duration = Duration::from_secs(30);
 /// Randomized backoff between attempts, so that one of several proposers can finish.
 const BACKOFF_MIN_MS: u64 = 100;
 const BACKOFF_JITTER_MS: u64 = 500;
@@ -416,6 +419,7 @@ impl Bootstrapper {
         self.is_joining.store(true, Ordering::Release);
         // Stays set if the existing nodes stop, for example to restart with wider arguments.
         let mut is_newcomer = self.registry.revision > 0;
+        let mut majority_since = None;
         loop {
             let mut peer_deployments = BTreeMap::new();
             let mut denials = Vec::new();
@@ -436,10 +440,18 @@ impl Bootstrapper {
             is_newcomer |= denials.iter().any(|(node, denial)| {
                 *denial == Denial::NotConfigured && peer_deployments.contains_key(node)
             });
+            let has_responded =
+                |node: &NodeId| *node == self.node_id || outcome.responded.contains(node);
+            let responding = voters.iter().filter(|node| has_responded(node)).count();
+            majority_since =
+                (responding >= needed).then(|| majority_since.unwrap_or_else(Instant::now));
+            let awaits_first_node = !voters.first().is_some_and(has_responded)
+                && majority_since.is_none_or(|since: Instant| since.elapsed() < FIRST_NODE_TIMEOUT);
             let decided = match outcome.decided.or(self.decision()) {
                 Some(decision) => Some(decision),
                 None if voters.contains(&self.node_id)
                     && !is_newcomer
+                    && !awaits_first_node
                     && outcome.inconclusive.is_empty() =>
                 {
                     self.attempt(&mut proposer, &peer_deployments).await?
@@ -462,12 +474,11 @@ impl Bootstrapper {
                          belong to a deployment; no new deployment is created while that peer runs"
                     );
                 }
-                let has_responded =
-                    |node: &NodeId| *node == self.node_id || outcome.responded.contains(node);
+
                 let unreachable = format_addresses(&self.nodes, |node| {
                     voters.contains(node) && !has_responded(node)
                 });
-                let responding = voters.iter().filter(|node| has_responded(node)).count();
+
                 if is_newcomer && peer_deployments.is_empty() {
                     tracing::warn!(
                         unreachable,
@@ -476,6 +487,13 @@ impl Bootstrapper {
                     );
                 } else if responding < needed {
                     tracing::info!(responding, needed, unreachable, "waiting for more nodes");
+                } else if awaits_first_node {
+                    tracing::warn!(
+                        unreachable,
+                        seconds = FIRST_NODE_TIMEOUT.as_secs(),
+                        "waiting for the first node before creating a new deployment; if that node \
+                         has data, start it now or stop this one"
+                    );
                 } else {
                     tracing::info!(
                         responding,
