@@ -92,7 +92,8 @@ pub fn expand_drives(arguments: &[String]) -> Result<Vec<String>, Error> {
 ///
 /// A chosen size is also a multiple or divisor of the leftmost range's length, so that all hosts of
 /// a set contribute equally many drives. A single drive forms a set of one. If there is no such
-/// size, the largest is chosen.
+/// size, or it would have only one parity drive although many drives are available, the largest is
+/// chosen.
 fn choose_set_size(
     argument: &str,
     drives: usize,
@@ -120,7 +121,11 @@ fn choose_set_size(
         Some(hosts) => size.is_multiple_of(hosts),
     };
     let mut divisors = SET_DRIVES.rev().filter(|size| drives.is_multiple_of(*size));
-    Ok(divisors.find(symmetric).unwrap_or(*SET_DRIVES.end()))
+    let largest = *SET_DRIVES.end();
+    let size = divisors
+        .find(symmetric)
+        .filter(|size| *size >= 4 || drives <= largest);
+    Ok(size.unwrap_or(largest))
 }
 
 #[cfg(test)]
@@ -199,6 +204,9 @@ mod tests {
             ("/d{1...27}", 3, 9),
             ("/d{1...17}", 2, 16),
             ("h{1...17}/d{1...52}", 56, 16),
+            ("/d{1...34}", 3, 16),
+            ("h{1...3}/d{1...7}", 2, 16),
+            ("/d{1...25}", 5, 5),
             ("/d{1...24}", 2, 12),
             ("h{1...3}/d{1...180}", 36, 15),
             ("h{1...2}/d{1...180}", 30, 12),
