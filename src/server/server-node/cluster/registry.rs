@@ -76,11 +76,16 @@ pub(crate) struct Code {
 }
 
 impl Code {
-    /// Returns the code of a layout. During a change of width, that is the one with less parity.
-    pub(crate) fn of(layout: &Layout) -> Self {
+    /// Returns the code of a layout whose objects were given the parity `applied`. During a change of
+    /// width, that is the code with less parity.
+    pub(crate) fn of(layout: &Layout, applied: u8) -> Self {
         let (width, parity) = match &layout.previous {
             Some(previous) if previous.parity < layout.parity => (previous.width, previous.parity),
-            _ => (layout.width, layout.parity),
+            Some(_) => (layout.width, layout.parity),
+            None => (
+                layout.width,
+                layout.parity.max(applied.min(layout.width / 2)),
+            ),
         };
         Self { width, parity }
     }

@@ -71,7 +71,11 @@ pub(crate) fn next_registry(
         }
     }
     if is_leader && state.layout.is_confirmed(state.generation) {
-        next.code = Code::of(&state.layout);
+        let stored = state.jobs.parity.get(&state.layout.namespace);
+        next.code = Code::of(
+            &state.layout,
+            stored.map_or(0, |stored| stored.applied.standard),
+        );
     }
     next.revision += u64::from(next != *newest || is_leader && next.revision == 0);
     (next.revision > 0 && next != *committed).then_some(next)
