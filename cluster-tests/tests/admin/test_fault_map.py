@@ -47,7 +47,7 @@ def test_status_follows_the_rows_and_ignores_a_drained_node():
         lab.wait_healed()
         # These drives have different set numbers, but share rows.
         assert fault_map(first, node=[first.address, last.address])["tolerance"]["read"] is None
-        assert [one["read"] for one in fault_map(first)["sets"]] == [{"drives": 1, "nodes": 1}] * 2
+        assert [one["read"] for one in fault_map(first)["sets"]] == [{"drives": 1, "nodes": 1}]
 
         labels = [f"--label={node.address}=rack{number}" for number, node in enumerate(lab.nodes)]
         layout.apply(first, "--drain", last.address, *labels)

@@ -10,6 +10,7 @@ import shutil
 import subprocess
 import time
 
+import pytest
 from botocore.exceptions import BotoCoreError
 
 from harness import (
@@ -26,6 +27,8 @@ from harness import (
     sign,
     wait_until,
 )
+from harness.cluster.lab import Lab
+from harness.mounts import sized_drives
 
 
 def lines(server):
@@ -221,3 +224,12 @@ def test_metrics_report_bucket_usage_and_aborted_downloads():
         assert_equal(
             metrics(server)["minio_s3_requests_5xx_errors_total", 'api="getobject"'], 1, "GetObject 5xx error count"
         )
+
+
+@pytest.mark.root
+def test_usable_capacity_is_limited_by_the_smallest_drives_of_a_row():
+    with Lab(1, 4) as lab:
+        [node] = lab.nodes
+        with sized_drives(dict(zip(node.drives, (300, 300, 64, 64), strict=True))):
+            total = metrics(node.start())["minio_cluster_capacity_usable_total_bytes", ""]
+            assert_equal(total, 128 * MIB, "the usable capacity")

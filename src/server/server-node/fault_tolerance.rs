@@ -72,7 +72,9 @@ pub struct SetTolerance {
 }
 
 impl SetTolerance {
-    fn intersect(self, other: Self) -> Self {
+    /// Returns the lower of two tolerances.
+    #[must_use]
+    pub fn intersect(self, other: Self) -> Self {
         Self {
             read: self.read.zip(other.read).map(|(a, b)| a.intersect(b)),
             write: self.write.zip(other.write).map(|(a, b)| a.intersect(b)),

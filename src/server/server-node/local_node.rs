@@ -337,8 +337,7 @@ impl LocalNode {
             DriveSnapshot {
                 path: handle.path().display().to_string(),
                 position: state.layout.address_of(drive),
-                geometry: view.classes.standard,
-                holds_data: view.rows.holds_data(drive),
+
                 online,
                 healing: handle.status() == Status::Rebuilding,
                 full: handle.status() == Status::Full,
@@ -364,6 +363,31 @@ impl LocalNode {
             .filter(|(_, handle)| (handle.node() == self.topology.node_id) == is_local)
             .map(snapshot)
             .collect()
+    }
+
+    /// Returns the total and the free bytes for `STANDARD` objects, without parity.
+    pub(crate) fn usable_space(&self) -> (u64, u64) {
+        let (view, mut shares) = (self.layout_view(), space_shares(&self.drive_reports()));
+        shares.retain(|drive, share| {
+            share.total > 0
+                && self
+                    .topology
+                    .drive(*drive)
+                    .is_some_and(|handle| is_online(handle))
+        });
+        let is_full = |drive| {
+            self.topology
+                .drive(drive)
+                .is_some_and(|handle| handle.status() == Status::Full)
+        };
+        (
+            view.usable_bytes(|drive| Some(shares.get(&drive)?.total)),
+            view.usable_bytes(|drive| {
+                shares
+                    .get(&drive)
+                    .map(|share| if is_full(drive) { 0 } else { share.free })
+            }),
+        )
     }
 
     /// Returns the current rows, drives and storage classes.
@@ -516,6 +540,7 @@ impl MonitoredNode for LocalNode {
             health: self.health(),
             drives: self.drive_metrics(true),
             remote_drives: self.drive_metrics(false),
+            usable_bytes: self.usable_space(),
             nodes: (1 + peers.len(), self.expected_node_count()),
             peers: self.admin_client.as_ref().map(|client| PeerSnapshot {
                 traffic: client.traffic(),

@@ -51,25 +51,11 @@ pub fn s3_handler_config(node: &Arc<LocalNode>, config: &Config) -> S3HandlerCon
         website: config.website_endpoint(),
         body_idle_timeout: config.limits.idle_timeout,
         quotas: Arc::clone(&node.quotas),
-        free_space: Box::new(move || weak.upgrade().map_or(0, |node| usable_free_bytes(&node))),
+        free_space: Box::new(move || weak.upgrade().map_or(0, |node| node.usable_space().1)),
         ignored_acls: Arc::clone(&node.ignored_acls),
         notifier: Arc::clone(&node.sources.notifier),
         subscribe: Box::new(|_| mpsc::channel(1).1),
     }
-}
-
-/// Returns the free space of all online drives, without the parity of the `STANDARD` class.
-fn usable_free_bytes(node: &LocalNode) -> u64 {
-    let drives = node
-        .drive_metrics(true)
-        .into_iter()
-        .chain(node.drive_metrics(false));
-    drives
-        .filter(|drive| drive.holds_data && !drive.full)
-        .map(|drive| {
-            drive.free_bytes / drive.geometry.drives() as u64 * drive.geometry.data() as u64
-        })
-        .sum()
 }
 
 /// Passes requests to the S3 handler, which acquires a request slot after authentication.

@@ -274,6 +274,7 @@ mod tests {
             let heal = HealSnapshot::default();
             MetricsSnapshot {
                 remote_drives: Vec::new(),
+                usable_bytes: (0, 0),
                 nodes: (1, 1),
                 peers: None,
                 parity: (2, 1),

@@ -10,9 +10,9 @@ use auth::Action;
 use drive::{Drive, Status};
 use s3_types::S3Error;
 use server_node::drives::drive_handle::DriveHandle;
-use server_node::drives::layout_view::LayoutView;
+
 use server_node::drives::sharing::{drives_per_disk, space_shares};
-use server_node::fault_tolerance;
+use server_node::fault_tolerance::{self, SetTolerance};
 use server_telemetry::health::SetHealth;
 use server_telemetry::router::MonitoredNode;
 use types::ObjectKey;
@@ -58,7 +58,7 @@ impl ClusterAdmin {
         };
         let nodes = self.map_nodes(failures);
         let stops_node = nodes.iter().any(|node| node.online && node.assumed_failed);
-        let (tolerance, by_set) = fault_tolerance::simulate(node, &is_failed, stops_node);
+        let (tolerance, mut by_set) = fault_tolerance::simulate(node, &is_failed, stops_node);
         let reports = node.drive_reports();
         let space = space_shares(&reports);
         let describe_drive = |handle: &DriveHandle, holds_data: bool| {
@@ -78,13 +78,21 @@ impl ClusterAdmin {
             }
         };
         let (state, view) = (node.cluster_state.view(), node.layout_view());
+        // Numbered sets that share rows are shown as one, because they do not fail independently.
+        let is_one_set = !view.rows.has_independent_sets();
+        if is_one_set {
+            let weakest = by_set.values().copied().reduce(SetTolerance::intersect);
+            by_set = weakest.map(|weakest| (0, weakest)).into_iter().collect();
+        }
         let mut measured = BTreeMap::new();
         let mut sets = BTreeMap::<u16, Vec<MapDrive>>::new();
         for (number, handle) in view.drives() {
             let drive = describe_drive(handle, view.rows.holds_data(number));
             measured.extend((drive.total_bytes > 0).then(|| (number, drive.clone())));
             let (set, _) = state.layout.address_of(number);
-            sets.entry(set).or_default().push(drive);
+            sets.entry(if is_one_set { 0 } else { set })
+                .or_default()
+                .push(drive);
         }
         let sets = sets.into_iter().map(|(set, drives)| {
             let tolerance = by_set.get(&set);
@@ -102,8 +110,8 @@ impl ClusterAdmin {
             tolerance,
             nodes,
             drives_per_disk: drives_per_disk(&view.rows, &reports),
-            usable_bytes: usable_bytes(&view, |at| Some(measured.get(&at)?.total_bytes)),
-            usable_free_bytes: usable_bytes(&view, |at| Some(measured.get(&at)?.free_bytes)),
+            usable_bytes: view.usable_bytes(|at| Some(measured.get(&at)?.total_bytes)),
+            usable_free_bytes: view.usable_bytes(|at| Some(measured.get(&at)?.free_bytes)),
             sets: sets.collect(),
             ..FaultMap::default()
         }
@@ -125,16 +133,6 @@ impl ClusterAdmin {
         });
         nodes.collect()
     }
-}
-
-/// Returns the bytes of objects that fit into the `space` of the online drives.
-fn usable_bytes(view: &LayoutView, space: impl Fn(u16) -> Option<u64>) -> u64 {
-    let geometry = view.classes.standard;
-    let (data, width) = (geometry.data() as u64, geometry.drives() as u64);
-    // Offline drives add nothing: they may share a file system that is already counted.
-    let rows = view.rows.space_by_row(space);
-    rows.map(|(bytes, online)| bytes * data / width * online as u64)
-        .sum()
 }
 
 fn state_name(status: &Status) -> &'static str {

@@ -299,6 +299,11 @@ impl LayoutRows {
             })
     }
 
+    /// Returns whether all rows lie within one numbered set, so that these fail independently.
+    pub fn has_independent_sets(&self) -> bool {
+        self.iter().all(|row| row.sets.len() == 1)
+    }
+
     /// Returns the most positions that the sorted `drives` have in one row.
     pub(crate) fn most_in_one_row(&self, drives: &[u16]) -> usize {
         let count = |row: &DistinctRow| {

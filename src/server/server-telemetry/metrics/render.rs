@@ -335,14 +335,7 @@ fn cluster(page: &mut Page, snapshot: &MetricsSnapshot) {
     let (online_nodes, nodes) = snapshot.nodes;
     let sum = |bytes: fn(&DriveSnapshot) -> u64| -> u64 { drives().map(bytes).sum() };
     let healthy = snapshot.health.is_writable();
-    // Usable space excludes parity, assuming the `STANDARD` storage class.
-    let usable = |bytes: fn(&DriveSnapshot) -> u64| -> u64 {
-        let part = |drive: &DriveSnapshot| {
-            let geometry = drive.geometry;
-            bytes(drive) / geometry.drives() as u64 * geometry.data() as u64
-        };
-        drives().filter(|drive| drive.holds_data).map(part).sum()
-    };
+    let (usable_total, usable_free) = snapshot.usable_bytes;
     let total = sum(|drive| drive.total_bytes);
     let free = sum(|drive| drive.free_bytes);
     page.gauge(
@@ -384,12 +377,12 @@ fn cluster(page: &mut Page, snapshot: &MetricsSnapshot) {
     page.gauge(
         "minio_cluster_capacity_usable_total_bytes",
         "Size of all drives without parity.",
-        usable(|drive| drive.total_bytes),
+        usable_total,
     );
     page.gauge(
         "minio_cluster_capacity_usable_free_bytes",
         "Free space on all drives, excluding parity.",
-        usable(|drive| drive.free_bytes),
+        usable_free,
     );
     erasure_sets(page, &snapshot.health.sets);
     cluster_state_metrics(page, snapshot);

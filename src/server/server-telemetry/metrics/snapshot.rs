@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use types::Geometry;
-
 use crate::delivery::OutboxStats;
 use crate::health::HealthView;
 use crate::metrics::{EventSnapshot, PeerSnapshot, StateUsage, Usage, v3};
@@ -76,6 +74,8 @@ pub struct MetricsSnapshot {
     pub drives: Vec<DriveSnapshot>,
     /// The drives of other nodes. Only their online status and capacity are known.
     pub remote_drives: Vec<DriveSnapshot>,
+    /// The total and the free bytes for `STANDARD` objects, without parity.
+    pub usable_bytes: (u64, u64),
     /// The number of online nodes, and of all nodes.
     pub nodes: (usize, usize),
     /// The connections to other nodes. `None` in a single-node deployment.
@@ -155,8 +155,7 @@ pub struct DriveSnapshot {
     pub path: String,
     /// The set and index by which MinIO's metrics name it.
     pub position: (u16, u8),
-    /// Whether the layout assigns any slot to it.
-    pub holds_data: bool,
+
     /// Whether it is being rebuilt.
     pub healing: bool,
     /// Whether it has no space for new objects.
@@ -167,8 +166,7 @@ pub struct DriveSnapshot {
     pub write_latency: Duration,
     /// Writes that wait for the next log batch.
     pub queued_writes: u64,
-    /// The `STANDARD` erasure geometry of its set.
-    pub geometry: Geometry,
+
     /// Whether it is online.
     pub online: bool,
     /// Its part of the size of its file system.

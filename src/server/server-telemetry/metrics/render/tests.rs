@@ -29,10 +29,9 @@ fn set_health() -> SetHealth {
 fn drive(path: &str, online: bool) -> DriveSnapshot {
     DriveSnapshot {
         path: path.to_owned(),
-        geometry: Geometry::new(1, 1).unwrap(),
         online,
         position: (1, u8::from(online)),
-        holds_data: true,
+
         healing: false,
         full: false,
         read_latency: Duration::ZERO,
@@ -67,6 +66,7 @@ fn test_snapshot() -> MetricsSnapshot {
         },
         drives: vec![drive("/d1", true), drive("/d2", false)],
         remote_drives: Vec::new(),
+        usable_bytes: (100, 40),
         nodes: (1, 1),
         peers: None,
         parity: (1, 1),

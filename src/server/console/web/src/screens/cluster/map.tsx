@@ -81,9 +81,12 @@ export function DriveMap({ map, failures, onChange }: Props) {
 function SetHeading({ set }: { set: MapSet }) {
   return (
     <div class="set-heading">
-      <StoneRing stones={set.drives.map(driveStone)} size={72} />
+      <StoneRing
+        stones={set.drives.filter((drive) => !set.inUse || !drive.unused).map(driveStone)}
+        size={72}
+      />
       <div>
-        <strong>Set {set.set}</strong>
+        <strong>Set {set.set + 1}</strong>
         <div class="muted">
           {set.data} data + {set.parity} parity
         </div>
@@ -114,7 +117,9 @@ function DriveButton({
 }) {
   const { tone, label } = drive.assumedFailed
     ? { tone: "assumed", label: "Assumed failed" }
-    : DRIVE_STATES[drive.state];
+    : drive.unused && drive.state === "offline"
+      ? { tone: "unused", label: "Offline, not in use" }
+      : DRIVE_STATES[drive.state];
   const Icon = { assumed: Ban, danger: X, warning: TriangleAlert }[tone] ?? HardDrive;
   const description = `${drive.path}: ${label}${drive.holdsObject ? ", stores the object" : ""}`;
   return (
