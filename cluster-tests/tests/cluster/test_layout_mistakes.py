@@ -191,3 +191,29 @@ def test_backup_from_before_an_exchange_of_all_nodes_is_restored():
         lab.start(*new)
         wait_until("the layout is confirmed", lambda: not layout.status(new[0])["unreportedNodes"], 60)
         verify(new[1], *stored, "after the restore")
+
+
+def test_single_node_starts_without_as_many_drives_as_an_applied_parity_covers():
+    with Lab(1, 1) as lab:
+        [node] = lab.start().nodes
+        layout.add_drives(node, 3)
+        layout.apply(node, "--width", 4, "--parity", 1)
+        layout.wait_until_settled(node)
+        layout.admin_command(node, "config", "set", "storage_class", "standard=EC:2")
+        layout.admin_command(node, "parity", "apply")
+        stored, registry = fill(node, 5), node.drives[0] / "sarsen.registry"
+        wait_until("the registry has the parity", lambda: b'"parity":2' in registry.read_bytes())
+        node.stop()
+        for drive in node.drives[2:]:
+            shutil.rmtree(drive)
+        verify(node.start(), *stored, "without two drives")
+
+
+def test_removed_drive_without_a_successor_is_reported_with_a_remedy():
+    with Lab(3, 2) as lab:
+        first, _, destroyed = lab.start().nodes
+        destroyed.kill()
+        wait_until("the node is offline", lambda: not layout.drives(first)[destroyed.urls()[0]]["online"], 60)
+        layout.run(first, "remove", "--force", destroyed.address)
+        layout.wait_for_reason(first, "2048 positions of removed drives have no drive")
+        assert any("lower than shown" in text for text in layout.run(first, "plan", "--width", 4)["warnings"])

@@ -6,7 +6,6 @@ import time
 import pytest
 
 from harness import KIB, assert_equal, layout, shard_files, wait_until
-from harness.jobs import Job
 from harness.cli import ALIAS, client
 from harness.cluster.content import Content, new_load
 from harness.cluster.lab import Lab
@@ -14,7 +13,7 @@ from harness.cluster.state import run_state_command
 from harness.dataset import fill, verify
 from harness.events import Receiver
 from harness.healing import run_census, wait_healed, wipe_drive
-from harness.jobs import create_items
+from harness.jobs import Job, create_items
 from harness.lifecycle import EXPIRY_SECONDS, PAST, put_rules, rule
 from harness.mounts import sized_drives, status_of
 from harness.usage import wait_for_exact_usage

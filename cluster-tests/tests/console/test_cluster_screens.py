@@ -124,7 +124,7 @@ def test_drive_is_added_and_another_is_drained_and_removed(open_console):
         expect(console.row(old)).to_contain_text("Draining")
         console.audit("layout-moving")
         console.click("Cancel moves")
-        console.submit("Cancel moves")
+        console.submit("Stop moving")
         console.expect_text("Settled")
         client(server)("admin", "jobs", "resume", ALIAS, "relocation")
         drain()

@@ -122,6 +122,15 @@ pub(crate) fn resolve_edits(
 
 /// Returns the message of an error, preceded by the drive or node that it refers to.
 pub(crate) fn describe_error(error: PreviewError, layout: &Layout, drives: &Drives) -> String {
+    let spare = drives
+        .values()
+        .find(|drive| drive.role == "spare" && !drive.online);
+    if let (PreviewError::Plan(PlanError::TooFewDrives), Some(spare)) = (error, spare) {
+        return format!(
+            "too few drives are online; wait for the spare drive {}",
+            spare.endpoint
+        );
+    }
     let subject = layout.present_drives().find_map(|(number, entry)| {
         let drive = drives.get(&number)?;
         match error {
@@ -165,8 +174,24 @@ pub(crate) fn describe_plan(
         (is_notable || planned.positions_before != planned.positions_after).then_some(planned)
     });
     let mut warnings = Vec::new();
-    if preview.lowers_tolerance() {
+    let (old, new) = (before.geometry.parity(), after.geometry.parity());
+    if new < old {
+        warnings.push(format!(
+            "this plan lowers fault tolerance: {new} instead of {old} drives may fail"
+        ));
+    } else if preview.lowers_tolerance() {
         warnings.push("this plan lowers fault tolerance".to_owned());
+    }
+    let is_gone = |at: &u16| drives.get(at).is_none_or(|drive| drive.lost);
+    if (0..)
+        .zip(&before.positions)
+        .any(|(at, positions)| *positions > 0 && is_gone(&at))
+    {
+        warnings.push(
+            "some data lacks the shards of lost or removed drives, so the present tolerance is \
+             lower than shown; this plan rebuilds them"
+                .to_owned(),
+        );
     }
     if let Some(lowest) = reduced_parity
         && before.geometry == after.geometry

@@ -21,7 +21,7 @@ pub enum PlanningError {
     /// The plan needs an operator's confirmation.
     #[error(
         "this plan lowers fault tolerance; review it with `sarsen admin layout plan`, and confirm \
-         it with `sarsen admin layout apply --force`"
+         it by repeating the options with `sarsen admin layout apply --force`"
     )]
     LowersTolerance,
     /// The change was rejected, or not confirmed.

@@ -319,23 +319,42 @@ fn list_delays(drives: &Drives, admin: &ClusterAdmin, state: &State) -> Vec<Stri
             "node {node} has not reported its layout since the restore; start it"
         ));
     }
+    let live = admin.live_nodes();
     for (nodes, work) in [
         (layout.unprepared_nodes(), "the change of width"),
         (nodes_needed_to_seal(layout), "the rebuild of lost drives"),
     ] {
         for node in nodes {
-            let node = admin.address(NodeId::new(node));
+            let node = NodeId::new(node);
+            let remedy = if live.contains_key(&node) {
+                ""
+            } else {
+                "; start it or, if it is destroyed, remove it with --force"
+            };
+            let node = admin.address(node);
             delays.push(format!(
-                "{work} needs node {node} to store the layout; start it or, if it is destroyed, \
-                 remove it with --force"
+                "{work} needs node {node} to store the layout{remedy}"
             ));
         }
+    }
+    let counts = layout.drives.iter().zip(layout.position_counts());
+    let removed = counts.filter(|(entry, _)| entry.role == DriveRole::Removed);
+    if let vacant @ 1.. = removed.map(|(_, count)| count).sum::<usize>()
+        && layout.pending_moves() == 0
+    {
+        delays.push(format!(
+            "{vacant} positions of removed drives have no drive; add drives, or rebuild them on the \
+             remaining ones with `sarsen admin layout apply`"
+        ));
     }
     let pinned = pinned_drives(&admin.node);
     let without_log = nodes_without_raft_log(&admin.node);
     let needed = drives_needed_by_moves(layout);
     if !needed.is_empty() && state.jobs.controls.paused.contains(&JobKind::Relocation) {
-        delays.push("the relocation job is paused; run `sarsen admin jobs resume`".to_owned());
+        delays.push(
+            "the relocation job is paused; run `sarsen admin jobs resume ALIAS relocation`"
+                .to_owned(),
+        );
     }
     for ((number, entry), drive) in layout.present_drives().zip(drives.values()) {
         let handle = admin.node.topology.drive(number);
@@ -360,8 +379,10 @@ fn list_delays(drives: &Drives, admin: &ClusterAdmin, state: &State) -> Vec<Stri
             None | Some(Status::Offline(_)) => "is offline; bring it back, replace it, or drain it",
             Some(Status::Rebuilding) => "is being rebuilt; moves continue afterwards",
             Some(Status::ReadOnly) => "is read-only; repair, replace or drain it",
-            Some(Status::Full) => "is full; moves to it need free space",
-            Some(Status::Online) => continue,
+            Some(Status::Full) if entry.role != DriveRole::Draining => {
+                "is full; moves to it need free space"
+            }
+            Some(Status::Full | Status::Online) => continue,
         };
         delays.push(format!("drive {} {condition}", drive.endpoint));
     }

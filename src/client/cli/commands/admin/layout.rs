@@ -179,9 +179,13 @@ impl LayoutCommand {
                 Ok(())
             }
             Self::Cancel(_) => {
+                let pending = fetch_status(&client).await?;
                 post("layout/cancel").send().await?;
                 let line = match fetch_status(&client).await?.width_change {
                     Some(_) => "Cancelled. Rewritten objects now return to the earlier width.",
+                    None if pending.pending_moves == 0 && pending.width_change.is_none() => {
+                        "No moves were pending."
+                    }
                     None => "Cancelled the remaining moves.",
                 };
                 output.print(json!({ "action": "cancel" }), line)

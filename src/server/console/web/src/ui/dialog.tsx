@@ -54,7 +54,9 @@ export function Dialog({ title, wide, footer, children }: DialogProps) {
   useLayoutEffect(() => {
     const dialog = ref.current;
     dialog?.showModal();
-    dialog?.querySelector<HTMLElement>(":is(input, select, textarea, .primary):enabled")?.focus();
+    dialog
+      ?.querySelector<HTMLElement>(":is(input, select, textarea, .primary):enabled")
+      ?.focus({ preventScroll: true });
     // Closing, unlike removal, returns the focus to the control that opened the dialog.
     return () => dialog?.close();
   }, []);

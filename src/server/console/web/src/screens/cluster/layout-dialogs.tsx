@@ -58,7 +58,7 @@ export function AddDialog() {
         onChange={setDrives}
         required
         placeholder="https://node5:9000/data{1...4}"
-        hint="URLs, or paths on a single node. They stay empty until you apply a plan."
+        hint="URLs, or paths on a single node. Then start any new node, and plan a change to fill the drives."
       />
       <TextField label="Rack" value={rack} onChange={setRack} />
       <TextField label="Zone" value={zone} onChange={setZone} />

@@ -50,7 +50,7 @@ function LayoutCard({ status }: { status: LayoutStatus }) {
         widthChange && !widthChange.cancelled
           ? `Objects that were rewritten return to width ${widthChange.previousWidth}.`
           : "Data that has moved stays where it is. Drives that are not empty yet stay in use.",
-      submitLabel: "Cancel moves",
+      submitLabel: "Stop moving",
       success: "Moves cancelled",
       command: layoutCommand("cancel"),
       onSubmit: () => admin("POST", "layout/cancel"),
