@@ -13,13 +13,41 @@ import subprocess
 import sys
 import tempfile
 
-from bench import aging, compare, console, disks, events, identity, lifecycle, migrate, restore, scale, state, tenants
+from bench import (
+    aging,
+    compare,
+    console,
+    disks,
+    events,
+    identity,
+    layout,
+    lifecycle,
+    migrate,
+    restore,
+    scale,
+    state,
+    tenants,
+)
 from bench.report import BenchError, Report, progress, publish
 from harness import BINARY, ROOT, TARGET
 
 SUITES = {
     suite.__name__.removeprefix("bench."): suite
-    for suite in (compare, disks, lifecycle, events, aging, scale, identity, state, console, migrate, restore, tenants)
+    for suite in (
+        compare,
+        disks,
+        layout,
+        lifecycle,
+        events,
+        aging,
+        scale,
+        identity,
+        state,
+        console,
+        migrate,
+        restore,
+        tenants,
+    )
 }
 
 

@@ -103,3 +103,10 @@ def test_disk_suite_reads_each_object_from_disk_and_rebuilds_a_drive(tmp_path):
     get, rebuild = rows["GET 1 MiB"]["Sarsen"], rows["Rebuild 4 KiB"]["Sarsen"]
     assert get["bytes_read"] >= get["ops"] * MIB > 0
     assert rebuild["bytes_written"] >= rebuild["ops"] * 2 * KIB > 0
+
+
+@pytest.mark.slow
+def test_layout_suite_samples_an_added_node_and_a_change_of_width(tmp_path):
+    sizes = ["--objects", "500", "--large", "2", "--rounds", "1", "--seconds", "0.05", "--clients", "2"]
+    raw = run_bench(tmp_path, "layout", *sizes)
+    assert [bool(raw[change]["during"]) for change in ("Fifth node", "Width 8 to 10")] == [True, True]
