@@ -24,6 +24,7 @@ def add_arguments(parser):
     parser.add_argument("--objects", type=int, default=100_000, help="stored objects of 4 KiB")
     parser.add_argument("--large", type=int, default=500, help="stored objects of 8 MiB")
     parser.add_argument("--clients", type=int, default=16, help="concurrent foreground requests")
+    parser.add_argument("--speed", type=int, help="of the relocation job in percent, instead of its default")
     parser.add_argument("--rounds", type=int, default=5, help="samples of each rate before a change")
     parser.add_argument("--seconds", type=float, default=1, help="of one sample")
     parser.add_argument("--timeout", type=float, default=1800, help="seconds after which to stop sampling a change")
@@ -95,6 +96,10 @@ def run(options, report):
         deployment.fill(READ_OBJECTS, MIB, prefix="medium/")
         deployment.fill(options.large, 8 * MIB, prefix="large/")
         add_node(deployment)
+        if options.speed:
+            report.describe(f"The relocation job runs at {options.speed}%.")
+            control = {"action": "speed", "job": "relocation", "percent": options.speed}
+            deployment.request("POST", "/minio/admin/v3/jobs", body=json.dumps(control).encode())
         measure_change(options, report, deployment, "Fifth node", {})
         deployment.wait_until(lambda: call(deployment, "status")["settled"], "finish the move", options.timeout)
         measure_change(options, report, deployment, "Width 8 to 10", {"width": 10})
