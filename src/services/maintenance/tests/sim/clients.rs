@@ -187,10 +187,17 @@ impl Client {
             self.world.net.elapsed()
         );
         tracing::debug!(node = self.process.node, message);
-        // Staged files do not move, and without parity their loss ends the lease (decision 0101).
-        let is_expected = self.world.plan.geometry.parity() == 0 && error == Some(&Error::Unavailable(Cause::FencedDuringCommit))
-// Nor can they be committed in rows of another width (decision 0106).
-|| self.world.plan.changes_width && error == Some(&Error::Unavailable(Cause::KeyRelocated));
+        let plan = &self.world.plan;
+        let is_expected = match error {
+            // Without parity, a move ends the lease of a staged write (decision 0101). The start and
+            // the cancellation of a change of width renew all leases (decision 0106).
+            Some(Error::Unavailable(Cause::FencedDuringCommit)) => {
+                plan.geometry.parity() == 0 || plan.changes_width
+            }
+            // Staged shards cannot be committed in rows of another width.
+            Some(Error::Unavailable(Cause::KeyRelocated)) => plan.changes_width,
+            _ => false,
+        };
         if self.world.plan.has_hazard(Hazard::None) && !is_expected && !self.world.is_fault_free() {
             self.world
                 .net
