@@ -4,7 +4,7 @@ import shutil
 
 import pytest
 
-from harness import assert_equal, layout, wait_until
+from harness import layout, wait_until
 from harness.admin_api import admin_request
 from harness.cluster.lab import Lab
 from harness.cluster.probes import wait_for_warning
