@@ -30,6 +30,27 @@ def count_tolerated_nodes(node):
     return admin_request(node, "GET", "info")["faultTolerance"]["write"]["nodes"]
 
 
+def try_to_drain(node, drives):
+    """Returns false if the plan has to wait for a spare."""
+    try:
+        return layout.apply(node, *(f"--drain={drive}" for drive in drives))
+    except AssertionError as error:
+        if "wait for the spare drive" not in str(error):
+            raise
+        return False
+
+
+def test_drain_waits_for_an_offline_spare_instead_of_advising_narrower_rows():
+    with Lab(1, 4) as lab:
+        [node] = lab.start().nodes
+        layout.add_drives(node, 1)
+        spare = node.drives[-1]
+        shutil.rmtree(spare.rename(node.home / "dead"), ignore_errors=True)
+        spare.touch()
+        wait_until("the spare is offline", lambda: not layout.drives(node)[str(spare)]["online"], 60)
+        assert not try_to_drain(node, node.drives[:1])
+
+
 def test_mistyped_pattern_does_not_replace_the_drives_of_a_node():
     with Lab(3, 1) as lab:
         first = lab.start().nodes[0]
@@ -147,7 +168,7 @@ def test_node_votes_again_after_its_cluster_state_drives_were_given_up(drives, d
             second.kill()
             second.spawn()
         wait_until("no node may fail", lambda: not count_tolerated_nodes(first), 60)
-        layout.apply(first, *(f"--drain={url}" for url in lost))
+        wait_until("the spares are used", lambda: try_to_drain(first, lost), 60)
         wait_until("a node may fail", lambda: count_tolerated_nodes(first), 240)
         first.kill()
         second.bucket()

@@ -120,11 +120,16 @@ pub(crate) fn resolve_edits(
     Ok(edits)
 }
 
+/// Returns a spare that a plan could use if it were online.
+pub(crate) fn find_offline_spare(drives: &Drives) -> Option<&LayoutDrive> {
+    drives
+        .values()
+        .find(|drive| drive.role == "spare" && !drive.online)
+}
+
 /// Returns the message of an error, preceded by the drive or node that it refers to.
 pub(crate) fn describe_error(error: PreviewError, layout: &Layout, drives: &Drives) -> String {
-    let spare = drives
-        .values()
-        .find(|drive| drive.role == "spare" && !drive.online);
+    let spare = find_offline_spare(drives);
     if let (PreviewError::Plan(PlanError::TooFewDrives), Some(spare)) = (error, spare) {
         return format!(
             "too few drives are online; wait for the spare drive {}",
