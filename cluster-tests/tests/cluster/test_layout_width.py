@@ -1,5 +1,6 @@
 """Changes of the width, growth from one drive to a cluster, and layouts of unusual shapes."""
 
+import re
 import shutil
 import time
 
@@ -98,7 +99,9 @@ def test_cancel_returns_relocated_and_new_keys_to_the_old_rows():
             layout.run(node, "cancel")
             wait_for_width(node, 2)
         print(load.finish())
-        assert not load.failures
+        # Only a write that is in progress when its key or lease moves may fail (decision 0106).
+        interrupted = re.findall("the key has moved|took over this key during the write", node.log.read_text())
+        assert len(load.failures) == len(interrupted) < 5, load.failures
         wait_until("the new drives are empty", lambda: not shard_files(*node.drives[2:]), 60)
         node.kill()
         node.start().s3.list_parts(**upload)
