@@ -7,8 +7,11 @@ import subprocess
 from harness import BINARY, CLOCK_ENV, assert_equal
 
 
-def run_state_command(node, command, *arguments, **variables):
-    """Runs `sarsen cluster-state` in the node's environment. Returns stdout, or the one-line error."""
+def run_state_command(node, command, *arguments, offline=(), **variables):
+    """Runs `sarsen cluster-state` in the node's environment. Returns stdout, or the one-line error.
+
+    A command that succeeds must log the `offline` drives, and nothing else.
+    """
     environment = {
         "PATH": os.environ["PATH"],
         "HOME": str(node.home),
@@ -28,7 +31,8 @@ def run_state_command(node, command, *arguments, **variables):
         timeout=120,
     )
     if result.returncode == 0:
-        assert_equal(result.stderr, "", f"stderr of cluster-state {command}")
+        logged = [re.sub(r".* drive is offline path=(\S+) .*", r"\1", line) for line in result.stderr.splitlines()]
+        assert_equal(logged, [str(drive) for drive in offline], f"stderr of cluster-state {command}")
         return result.stdout
     assert_equal(
         (result.returncode, result.stdout, result.stderr.count("\n")), (1, "", 1), f"one-line error: {result.stderr}"
