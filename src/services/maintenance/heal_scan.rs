@@ -86,7 +86,7 @@ impl ScanSchedule {
 /// Runs heal scans when they are due.
 pub(crate) async fn run(runner: Arc<JobRunner>, store: Arc<Store>, stats: Arc<MaintenanceStats>) {
     let config = runner.config.current();
-    let persisted = store.healer().load_unhealed().await;
+    store.healer().load_unhealed().await;
     let job = HealScanJob {
         store: &store,
         stats: &stats,
@@ -102,21 +102,17 @@ pub(crate) async fn run(runner: Arc<JobRunner>, store: Arc<Store>, stats: Arc<Ma
     };
     join(
         runner.run(JobKind::Heal, "", job),
-        persist_unhealed(&store, &runner.config, persisted),
+        persist_unhealed(&store, &runner.config),
     )
     .await;
 }
 
 /// Persists the list of bad shards whenever it changes. This runs independently of the scan, which
 /// can take hours.
-async fn persist_unhealed(
-    store: &Store,
-    config_rx: &MaintenanceConfigWatch,
-    mut persisted: Vec<u8>,
-) {
+async fn persist_unhealed(store: &Store, config_rx: &MaintenanceConfigWatch) {
     loop {
         sleep(config_rx.current().poll_interval).await;
-        store.healer().save_unhealed(&mut persisted).await;
+        store.healer().save_unhealed().await;
     }
 }
 

@@ -90,6 +90,8 @@ pub struct Store {
     /// Serialises changes to a key with its relocation to another namespace.
     pub(crate) relocation_locks: KeyLocks,
     pub(crate) active_writes: Arc<ActiveWrites>,
+    /// The encoded list of unhealed keys as it was last loaded or saved.
+    unhealed_checkpoint: tokio::sync::OnceCell<tokio::sync::Mutex<Vec<u8>>>,
     pub(crate) services: Arc<StoreServices>,
     shared: SharedResources,
 }
@@ -138,6 +140,7 @@ impl Store {
             applied: parking_lot::Mutex::new(AppliedLayout { current, parity }),
             relocation_locks: KeyLocks::new(),
             active_writes: Arc::default(),
+            unhealed_checkpoint: tokio::sync::OnceCell::new(),
             services: Arc::clone(&shared.services),
             shared,
         };

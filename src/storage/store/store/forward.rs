@@ -266,6 +266,13 @@ impl Store {
             }) => {
                 let map = self.namespaces.snapshot();
                 let response = self.execute(namespace, &record_key, &op).await;
+                // After this response, the sender drops the key from its list of unhealed keys.
+                if matches!(op, KeyOp::Heal(_))
+                    && let Ok(namespace) = self.namespace(namespace)
+                    && namespace.unhealed.is_unrepaired(&record_key)
+                {
+                    self.healer().save_unhealed().await;
+                }
                 // The sender would take a key that has relocated for absent.
                 let is_sender_behind =
                     !may_relocate && (map.other.is_some() || !self.namespaces.is_current(&map));

@@ -8,6 +8,7 @@ use drive::{KeySpace, RecordKey};
 use futures_util::future::{BoxFuture, select, select_all};
 use layout::PositionState;
 use proto::Convert;
+use tokio::sync::{Mutex, MutexGuard};
 use types::{BucketId, ObjectKey, SlotMask};
 
 use crate::error::{Cause, Error};
@@ -403,33 +404,15 @@ impl<'a> Healer<'a> {
             .for_each(|namespace| namespace.under_replicated.retain_recent());
     }
 
-    /// Loads the unhealed keys that an earlier process saved, and returns the checkpoint for
-    /// [`Self::save_unhealed`].
-    ///
-    /// The copies on all drives are merged, because a drive that was offline has an older one.
-    pub fn load_unhealed(self) -> BoxFuture<'a, Vec<u8>> {
-        Box::pin(async move {
-            let lists: BTreeSet<_> = self
-                .store
-                .load_checkpoint_copies(UNHEALED_CHECKPOINT)
-                .await
-                .into_iter()
-                .collect();
-            for list in &lists {
-                let mut rest = list.as_ref();
-                while let Some((number, record_key)) = decode_entry(&mut rest) {
-                    if let Ok(namespace) = self.store.namespace(number) {
-                        namespace.unhealed.mark_unrepaired(&record_key);
-                    }
-                }
-            }
-            lists.into_iter().flatten().collect()
-        })
+    /// Loads the unhealed keys that an earlier process saved, unless they are loaded already.
+    pub fn load_unhealed(self) -> BoxFuture<'a, ()> {
+        Box::pin(async move { drop(self.lock_unhealed_checkpoint().await) })
     }
 
-    /// Saves the unhealed keys and updates `checkpoint`, unless it is already current.
-    pub fn save_unhealed(self, checkpoint: &'a mut Vec<u8>) -> BoxFuture<'a, ()> {
+    /// Saves the unhealed keys if they have changed.
+    pub fn save_unhealed(self) -> BoxFuture<'a, ()> {
         Box::pin(async move {
+            let mut checkpoint = self.lock_unhealed_checkpoint().await;
             let namespaces = self.store.namespaces.all();
             let lists = namespaces
                 .iter()
@@ -442,6 +425,29 @@ impl<'a> Healer<'a> {
                 *checkpoint = current;
             }
         })
+    }
+
+    /// Locks the saved checkpoint. The first call loads its keys, so that no save drops them.
+    async fn lock_unhealed_checkpoint(self) -> MutexGuard<'a, Vec<u8>> {
+        let load = || async { Mutex::new(self.merge_unhealed_copies().await) };
+        let checkpoint = self.store.unhealed_checkpoint.get_or_init(load).await;
+        checkpoint.lock().await
+    }
+
+    /// Lists the keys in the checkpoints of all drives, because a drive that was offline has an
+    /// older one. Returns the distinct copies, concatenated.
+    async fn merge_unhealed_copies(self) -> Vec<u8> {
+        let copies = self.store.load_checkpoint_copies(UNHEALED_CHECKPOINT).await;
+        let lists = BTreeSet::from_iter(copies);
+        for list in &lists {
+            let mut rest = list.as_ref();
+            while let Some((number, record_key)) = decode_entry(&mut rest) {
+                if let Ok(namespace) = self.store.namespace(number) {
+                    namespace.unhealed.mark_unrepaired(&record_key);
+                }
+            }
+        }
+        lists.into_iter().flatten().collect()
     }
 
     /// Queues the unhealed keys of other nodes' slots, so that heal reports them to their

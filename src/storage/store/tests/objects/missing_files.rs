@@ -8,6 +8,8 @@ use store::{HealDepth, Store};
 use crate::fixture::{Fixture, content, delete, flip_bit, get, put, quiesce, record_id};
 use crate::heal_scan::run_scan;
 
+const UNHEALED_CHECKPOINT: &str = "store/unhealed";
+
 /// Returns a store with more shard files than a heal scan samples.
 async fn with_many_files(fixture: &Fixture) -> Arc<Store> {
     let store = fixture.store(1);
@@ -96,7 +98,8 @@ async fn bad_shard_found_by_read_is_healed_after_restart() {
     put(&store, "k", &content(200 << 10, 1)).await;
     quiesce().await;
     let version = record_id(&store, "k").await;
-    store.healer().save_unhealed(&mut vec![0]).await;
+    store.healer().load_unhealed().await;
+    assert!(store.save_checkpoint(UNHEALED_CHECKPOINT, Vec::new()).await);
     assert!(
         fixture.drives[1..]
             .iter()
@@ -104,7 +107,7 @@ async fn bad_shard_found_by_read_is_healed_after_restart() {
     );
     assert!(get(&store, "k").await.is_err());
     fixture.drives[0].inject_fault(Fault::Offline);
-    store.healer().save_unhealed(&mut Vec::new()).await;
+    store.healer().save_unhealed().await;
     fixture.drives[0].clear_fault(Fault::Offline);
     drop(store);
     assert!(
@@ -128,14 +131,15 @@ async fn lost_version_is_reported_after_restart_until_deleted() {
             .all(|drive| flip_bit(drive, "k", version, 40))
     );
     assert_eq!(run_scan(&store, HealDepth::Shards).await.lost, 1);
-    store.healer().save_unhealed(&mut Vec::new()).await;
+    store.healer().save_unhealed().await;
     drop(store);
     let store = fixture.store(2);
-    let mut checkpoint = store.healer().load_unhealed().await;
+    store.healer().load_unhealed().await;
     assert_eq!(run_scan(&store, HealDepth::Records).await.lost, 1);
     delete(&store, "k").await.unwrap();
     quiesce().await;
     assert!(run_scan(&store, HealDepth::Records).await.is_healed());
-    store.healer().save_unhealed(&mut checkpoint).await;
-    assert!(store.healer().load_unhealed().await.is_empty());
+    store.healer().save_unhealed().await;
+    let copies = store.load_checkpoint_copies(UNHEALED_CHECKPOINT).await;
+    assert_eq!(copies, vec![Vec::<u8>::new(); 4]);
 }

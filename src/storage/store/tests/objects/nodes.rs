@@ -443,6 +443,11 @@ async fn lost_version_is_reported_to_next_leaseholder() {
     assert_eq!(run_scan(other, HealDepth::Records).await.lost, 1);
     leaseholder.healer().queue_remote_unhealed();
     assert_eq!(leaseholder.healer().queue_len(), 0, "reported only once");
+
+    // The sender has dropped the key, so it must survive a crash of the receiver.
+    let restarted = nodes.fixture.store(3);
+    restarted.healer().load_unhealed().await;
+    assert_eq!(run_scan(&restarted, HealDepth::Records).await.lost, 1);
 }
 
 /// The drive is offline during the first heal attempt.
