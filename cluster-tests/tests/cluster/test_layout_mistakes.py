@@ -31,11 +31,11 @@ def count_tolerated_nodes(node):
 
 
 def try_to_drain(node, drives):
-    """Returns false if the plan has to wait for a spare."""
+    """Returns false if the plan has to wait for a spare, or for another drive of a restarting node."""
     try:
         return layout.apply(node, *(f"--drain={drive}" for drive in drives))
     except AssertionError as error:
-        if "wait for the spare drive" not in str(error):
+        if not any(cause in str(error) for cause in ("wait for the spare drive", "a drive is offline")):
             raise
         return False
 
@@ -48,7 +48,8 @@ def test_drain_waits_for_an_offline_spare_instead_of_advising_narrower_rows():
         shutil.rmtree(spare.rename(node.home / "dead"), ignore_errors=True)
         spare.touch()
         wait_until("the spare is offline", lambda: not layout.drives(node)[str(spare)]["online"], 60)
-        assert not try_to_drain(node, node.drives[:1])
+        with pytest.raises(AssertionError, match="wait for the spare drive"):
+            layout.apply(node, "--drain", node.drives[0])
 
 
 def test_mistyped_pattern_does_not_replace_the_drives_of_a_node():
