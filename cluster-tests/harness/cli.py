@@ -41,7 +41,7 @@ class Client:
 
     def raw(self, *args, stdin=b""):
         code, output, stderr = self.run(*args, stdin=stdin)
-        assert_equal((code, stderr), (0, ""), f"mc {' '.join(map(str, args))}")
+        assert_equal((code, stderr), (0, ""), f"mc {' '.join(map(str, args))}, which printed {output[-1000:]}")
         return output
 
     def __call__(self, *args, stdin=b""):
