@@ -4,6 +4,7 @@ import contextlib
 import hashlib
 import json
 import os
+import time
 from concurrent.futures import ThreadPoolExecutor
 
 from harness import MIB, SECRET, Server, assert_equal, assert_error, body, wait_until
@@ -116,6 +117,7 @@ def test_keys_that_minio_does_not_list_are_found():
         s3.create_bucket(Bucket="plain")
         s3.put_object(Bucket="plain", Key="early/child", Body=b"early/child")
         migration.migrate()
+        time.sleep(1)  # HeadObject gives whole seconds, which must be later than the first pass.
         hidden = ["early/child", "a/b", "a/b/c", "a/d/e", "f/x2/y", "w[*/h", "f/x-/z"]
         for key in ["early", "a", "a1", "f/x1", "f/x2", "f/x-", "f/xy/visible", "w[*", *hidden[1:]]:
             s3.put_object(Bucket="plain", Key=key, Body=key.encode())
