@@ -80,6 +80,17 @@ def test_standby_follows_data_settings_and_users_until_it_is_promoted(pair):
     assert_equal(read_as(standby, "alice"), b"text")
 
 
+def test_deletion_right_after_a_switch_reaches_the_former_primary(pair):
+    old, new, sites = pair[0].client(), pair[1].client(), pair[2]
+    sites("mb", "a/plain")
+    old.put_object(Bucket="plain", Key="k")
+    sites.add_standby("a", "b")
+    sites("standby", "switch", "a", "b", "--report-seconds=1")
+    new.delete_object(Bucket="plain", Key="k")
+    sites.wait_complete("a")
+    assert_equal(list_keys(old, "plain"), [])
+
+
 def test_bucket_that_only_the_standby_has_is_reported_until_it_is_discarded(pair):
     _, standby, sites = pair
     sites("mb", "a/shared", "b/stale")

@@ -63,6 +63,14 @@ pub struct SiteProgress {
     pub error: String,
 }
 
+impl SiteProgress {
+    /// Returns whether the primary has compared all settings once. From then on, it queues the
+    /// changes of every bucket that is not among the exceptions.
+    pub fn has_finished_round(&self) -> bool {
+        self.complete_ms.is_some() || self.scanning_buckets > 0 || !self.exceptions.is_empty()
+    }
+}
+
 /// The response of `standby/progress`.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]

@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use admin_types::replication::{BucketTarget, TargetCredentials};
-use admin_types::standby::{AddStandbyRequest, FollowRequest, PeerSite, SiteStatus};
+use admin_types::standby::{AddStandbyRequest, FollowRequest, PeerSite, SiteProgress, SiteStatus};
 use clap::{Args, Subcommand};
 use http::Method;
 use s3_client::{AdminRequest, S3Client, is_loopback};
@@ -183,13 +183,25 @@ impl Site {
         margin_ms: u64,
         limit: Duration,
     ) -> Result<Self, Error> {
+        let mut goal_ms = None;
+        self.wait_until(session, limit, |progress, now_ms| {
+            progress.complete_ms > Some(*goal_ms.get_or_insert(now_ms + margin_ms))
+        })
+        .await
+    }
+
+    /// Waits until `is_reached` accepts the progress and the site's time. Returns the status then.
+    async fn wait_until(
+        &self,
+        session: &Session,
+        limit: Duration,
+        mut is_reached: impl FnMut(&SiteProgress, u64) -> bool,
+    ) -> Result<Self, Error> {
         let started = Instant::now();
         let mut printed = Instant::now();
-        let mut goal_ms = None;
         loop {
             let site = Self::fetch(Arc::clone(&self.client)).await?;
-            let progress = &site.peer()?.progress;
-            if progress.complete_ms > Some(*goal_ms.get_or_insert(site.status.now_ms + margin_ms)) {
+            if is_reached(&site.peer()?.progress, site.status.now_ms) {
                 return Ok(site);
             } else if started.elapsed() > limit {
                 site.print(session)?;
@@ -465,6 +477,15 @@ impl PairArgs {
                 new.refuse(&format!(
                     "is now the primary, but has no standby. Run \
                  `standby add {new_name} {old_name}`: {error}"
+                ))
+            })?;
+        // A bucket queues deletions only from the first round on, and no scan finds earlier ones.
+        new.wait_until(session, limit, |progress, _| progress.has_finished_round())
+            .await
+            .map_err(|error| {
+                new.refuse(&format!(
+                    "is now the primary, but does not update `{old_name}` yet. Run `replicate \
+                     verify {new_name}` once it does: {error}"
                 ))
             })?;
         Ok(format!(
