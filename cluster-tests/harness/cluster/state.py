@@ -10,7 +10,7 @@ from harness import BINARY, CLOCK_ENV, assert_equal
 def run_state_command(node, command, *arguments, offline=(), **variables):
     """Runs `sarsen cluster-state` in the node's environment. Returns stdout, or the one-line error.
 
-    A command that succeeds must log the `offline` drives, and nothing else.
+    A command that succeeds may log that the drives in `offline` are offline, and nothing else.
     """
     environment = {
         "PATH": os.environ["PATH"],
@@ -32,7 +32,7 @@ def run_state_command(node, command, *arguments, offline=(), **variables):
     )
     if result.returncode == 0:
         logged = [re.sub(r".* drive is offline path=(\S+) .*", r"\1", line) for line in result.stderr.splitlines()]
-        assert_equal(logged, [str(drive) for drive in offline], f"stderr of cluster-state {command}")
+        assert_equal(set(logged) - set(map(str, offline)), set(), f"stderr of cluster-state {command}")
         return result.stdout
     assert_equal(
         (result.returncode, result.stdout, result.stderr.count("\n")), (1, "", 1), f"one-line error: {result.stderr}"

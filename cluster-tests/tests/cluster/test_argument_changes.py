@@ -274,6 +274,7 @@ def test_omitted_group_stays_in_use_until_it_is_decommissioned_and_erased():
         cluster.start()
         assert_bucket_contents(retrying_client(last), bucket, stored, "with the first group erased")
         cluster.kill()
+        # The cluster removes the erased drives by itself, but may not have done so yet.
         erased = [cluster.common / "group0" / name for name in "12"]
         assert "Recovered the cluster state" in run_state_command(first, "recover", offline=erased)
         cluster.start()
