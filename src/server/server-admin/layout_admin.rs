@@ -120,16 +120,16 @@ pub(crate) fn resolve_edits(
     Ok(edits)
 }
 
-/// Returns a spare that a plan could use if it were online.
-pub(crate) fn find_offline_spare(drives: &Drives) -> Option<&LayoutDrive> {
+/// Returns the spare drives that are offline, and therefore unavailable to the planner.
+pub(crate) fn offline_spares(drives: &Drives) -> impl Iterator<Item = &LayoutDrive> {
     drives
         .values()
-        .find(|drive| drive.role == "spare" && !drive.online)
+        .filter(|drive| drive.role == "spare" && !drive.online)
 }
 
 /// Returns the message of an error, preceded by the drive or node that it refers to.
 pub(crate) fn describe_error(error: PreviewError, layout: &Layout, drives: &Drives) -> String {
-    let spare = find_offline_spare(drives);
+    let spare = offline_spares(drives).next();
     if let (PreviewError::Plan(PlanError::TooFewDrives), Some(spare)) = (error, spare) {
         return format!(
             "too few drives are online; wait for the spare drive {}",
@@ -207,9 +207,7 @@ pub(crate) fn describe_plan(
              and tolerate fewer failures"
         ));
     }
-    let offline = drives
-        .values()
-        .filter(|drive| !drive.online && drive.role == "spare");
+    let offline = offline_spares(drives);
     warnings.extend(offline.map(|drive| {
         format!(
             "the spare drive {} is offline, so this plan does not use it",

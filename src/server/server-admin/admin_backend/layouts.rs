@@ -28,8 +28,7 @@ use super::ClusterAdmin;
 use super::heal::count_damaged;
 use crate::layout_admin::{
     Drives, describe_error, describe_plan, drives_needed_by_moves, estimate_seconds_left,
-    find_offline_spare, is_settled, nodes_needed_to_seal, parse_labels, resolve_edits,
-    resolve_removal,
+    is_settled, nodes_needed_to_seal, offline_spares, parse_labels, resolve_edits, resolve_removal,
 };
 use crate::node_admin::from_document;
 use crate::width_admin::{WidthPlanner, fits_rows};
@@ -211,8 +210,8 @@ async fn compute_plan(
         let preview = planner.preview(geometry).map_err(|error| {
             let is_too_wide = geometry.is_none()
                 && error == PreviewError::Plan(PlanError::TooFewDrives)
-                && find_offline_spare(&drives).is_none();
-            match planner.suggest_narrower().filter(|_| is_too_wide) {
+                && offline_spares(&drives).next().is_none();
+            match is_too_wide.then(|| planner.suggest_narrower()).flatten() {
                 Some(width) => format!("{error} with --width {width}"),
                 None => describe_error(error, layout, &drives),
             }
