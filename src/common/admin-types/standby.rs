@@ -64,8 +64,9 @@ pub struct SiteProgress {
 }
 
 impl SiteProgress {
-    /// Returns whether the primary has compared all settings once. From then on, it queues the
-    /// changes of every bucket that is not among the exceptions.
+    /// Returns whether the primary has finished its first round of updates to the standby.
+    ///
+    /// That round enables replication for each bucket, except those named in `exceptions`.
     pub fn has_finished_round(&self) -> bool {
         self.complete_ms.is_some() || self.scanning_buckets > 0 || !self.exceptions.is_empty()
     }

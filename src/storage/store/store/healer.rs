@@ -404,12 +404,14 @@ impl<'a> Healer<'a> {
             .for_each(|namespace| namespace.under_replicated.retain_recent());
     }
 
-    /// Loads the unhealed keys that an earlier process saved, unless they are loaded already.
+    /// Restores the list of unhealed keys from the local drives. Later calls have no effect.
     pub fn load_unhealed(self) -> BoxFuture<'a, ()> {
         Box::pin(async move { drop(self.lock_unhealed_checkpoint().await) })
     }
 
-    /// Saves the unhealed keys if they have changed.
+    /// Writes the list of unhealed keys to the local drives if it has changed since the last call.
+    ///
+    /// Write errors are logged, and not retried until the list changes again.
     pub fn save_unhealed(self) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let mut checkpoint = self.lock_unhealed_checkpoint().await;
@@ -427,15 +429,19 @@ impl<'a> Healer<'a> {
         })
     }
 
-    /// Locks the saved checkpoint. The first call loads its keys, so that no save drops them.
+    /// Locks the in-memory copy of the checkpoint, and loads it on first use.
+    ///
+    /// Loading first prevents a save during startup from overwriting the keys of the previous run.
     async fn lock_unhealed_checkpoint(self) -> MutexGuard<'a, Vec<u8>> {
         let load = || async { Mutex::new(self.merge_unhealed_copies().await) };
         let checkpoint = self.store.unhealed_checkpoint.get_or_init(load).await;
         checkpoint.lock().await
     }
 
-    /// Lists the keys in the checkpoints of all drives, because a drive that was offline has an
-    /// older one. Returns the distinct copies, concatenated.
+    /// Marks every key in any local drive's checkpoint as unrepaired.
+    ///
+    /// All copies are read, because a drive that was offline has an outdated one. Returns the
+    /// distinct copies concatenated, so that the next save rewrites them if they differ.
     async fn merge_unhealed_copies(self) -> Vec<u8> {
         let copies = self.store.load_checkpoint_copies(UNHEALED_CHECKPOINT).await;
         let lists = BTreeSet::from_iter(copies);
