@@ -113,17 +113,18 @@ fn decide(
     }
     let mut versions = Vec::new();
     let mut oldest = SequenceNumber::ZERO;
-    for candidate in candidates(&records, &states) {
+    let candidates = candidates(&records, &states);
+    for candidate in &candidates {
         let Some(record) = records.get(candidate.newest) else {
             continue;
         };
         if candidate.state == CommitState::Undecided {
-            let blocking = newest_conflicting(&records, &states, record);
+            let blocking = newest_conflicting(&records, &candidates, record);
             return resolve_undecided(
                 responses,
                 selector,
                 blocking,
-                &candidate,
+                candidate,
                 can_recommit(blocking),
             );
         }
@@ -194,17 +195,19 @@ fn never_committed(
 
 /// Returns the newest among `record` and the undecided records that exclude it. Higher sequence
 /// numbers must be decided first.
+///
+/// Only the newest record of each version qualifies. Recommitting a superseded record would make it
+/// replace its successor (counterexample 26).
 fn newest_conflicting<'a>(
     records: &'a [MergedRecord],
-    states: &[CommitState],
+    candidates: &[Candidate],
     record: &'a MergedRecord,
 ) -> &'a MergedRecord {
-    let undecided = states
+    let undecided = candidates
         .iter()
-        .zip(records)
-        .filter(|(state, _)| **state == CommitState::Undecided);
+        .filter(|candidate| candidate.state == CommitState::Undecided);
     let conflicting = undecided
-        .map(|(_, other)| other)
+        .filter_map(|candidate| records.get(candidate.newest))
         .filter(|other| mutually_exclusive(&other.header, &record.header));
     conflicting
         .chain([record])
@@ -227,18 +230,17 @@ fn resolve_undecided(
     let truncated = responses.voters().without(covering).without(record.drives);
     // Responses for a single version do not show the versions that exclude it. An older record of
     // the same version proves nothing either: it may have another `created_seq`, or be the remnant
-    // of a collection.
-    if selector.is_single_version() {
+    // of a collection. A truncated response can omit the record that supersedes this one
+    // (counterexample 27).
+    if selector.is_single_version() || !truncated.is_empty() {
         RecoveryDecision::ReadAllVersions
     } else if can_recommit {
         RecoveryDecision::Recommit {
             header: record.header,
             sources: record.drives,
         }
-    } else if truncated.is_empty() {
-        RecoveryDecision::Wait
     } else {
-        RecoveryDecision::ReadAllVersions
+        RecoveryDecision::Wait
     }
 }
 
@@ -563,6 +565,35 @@ mod tests {
         );
         let found = history(found);
         assert_eq!((found.versions.len(), found.void), (1, vec![later]));
+    }
+
+    #[test]
+    fn counterexample_26_superseded_record_is_not_recommitted_for_a_conflict() {
+        // The first drive has an interrupted write and the null version that skipped it. It then
+        // missed two overwrites of the null version.
+        let first = marked(versioned(1, 2).at(1));
+        let interrupted = versioned(1, 2).after(5, 1);
+        let superseded = null(1, 2).after(7, 1);
+        let outdated = [unmarked(superseded), unmarked(interrupted), first];
+        let current = [marked(null(1, 2).after(9, 8)), first];
+        let responses = votes(&[Some(&outdated), Some(&current), Some(&current)]);
+        assert_eq!(
+            decide_recovery(&responses, VersionSelector::All),
+            recommit(interrupted, &[0])
+        );
+    }
+
+    #[test]
+    fn counterexample_27_truncated_response_can_hide_a_newer_record() {
+        // The first drive missed the deletion of the first version, and the second drive that of
+        // the last. The second drive's response therefore ends before its tombstone.
+        let first = versioned(1, 2).at(1);
+        let last = versioned(1, 2).after(5, 3);
+        let outdated = [marked(deleted(last, 8)), unmarked(first)];
+        assert_eq!(
+            recover(&[Some(&outdated), Some(&[marked(last)]), None]),
+            RecoveryDecision::ReadAllVersions
+        );
     }
 
     #[test]

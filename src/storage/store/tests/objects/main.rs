@@ -32,6 +32,7 @@ mod network;
 mod node_loss;
 mod nodes;
 mod object_lock;
+mod outdated_drives;
 mod parity;
 mod queue;
 mod races;

@@ -1,0 +1,272 @@
+//! Each change of one key is made by a new process, and can miss a drive or be interrupted. Drives
+//! therefore keep outdated records that were never marked as committed.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use drive::Fault;
+use proptest::prelude::{Just, ProptestConfig, Strategy, prop_oneof, proptest};
+use proptest::{collection, option, sample};
+use store::{
+    DeleteOutput, DeleteParams, Error, HealDepth, ListedVersion, Preconditions, PutParams, Store,
+    Versioning, VersionsRequest,
+};
+use tokio::time::timeout;
+use types::{RecordHeader, Timestamp, VersionId};
+
+use crate::fixture::{
+    Fixture, bucket, find, in_paused_time, key, list_request, put_params, quiesce, try_put,
+};
+use crate::upload_crashes::crashing_store;
+
+const STEP_TIMEOUT: Duration = Duration::from_secs(10);
+
+#[derive(Debug, Clone, Copy)]
+enum Operation {
+    Put(Versioning),
+    /// Creates a delete marker.
+    Delete(Versioning),
+    /// Deletes a known version, counted from the highest ID.
+    DeleteVersion(usize),
+    Heal,
+    Read,
+    List,
+}
+
+/// When a process stops.
+#[derive(Debug, Clone, Copy)]
+enum Stop {
+    /// After this many drive writes.
+    During(usize),
+    /// After the response, but before drives mark the record as committed.
+    Unmarked,
+    Marked,
+}
+
+#[derive(Debug, Clone, Copy)]
+struct Step {
+    operation: Operation,
+    /// A drive that is offline, or that executes the step's requests after it.
+    fault: Option<(usize, Fault)>,
+    stop: Stop,
+}
+
+/// The versions that clients know. The modification time identifies each write.
+#[derive(Debug, Default)]
+struct Model {
+    /// The last write of each version that was acknowledged or listed, and not removed since.
+    known: BTreeMap<VersionId, Timestamp>,
+    /// Writes that a change has begun to replace or delete.
+    uncertain: Vec<Timestamp>,
+    /// Writes that were replaced or deleted.
+    removed: Vec<Timestamp>,
+}
+
+impl Model {
+    /// Records that `version` now has the write made at `modified`, or is deleted.
+    fn set(&mut self, version: VersionId, modified: Option<Timestamp>) {
+        let previous = self.known.remove(&version);
+        self.removed
+            .extend(previous.filter(|_| previous != modified));
+        self.known.extend(modified.map(|time| (version, time)));
+    }
+
+    /// Records that a change of `version` begins. It may take effect without a response.
+    fn begin_change(&mut self, version: VersionId) {
+        self.uncertain.extend(self.known.get(&version));
+    }
+
+    fn assert_not_removed(&self, header: &RecordHeader) {
+        let is_removed = self.removed.contains(&header.modified);
+        assert!(!is_removed, "a removed write returned: {header:?}");
+    }
+
+    async fn check_listing(&mut self, store: &Store) -> Result<(), Error> {
+        let request = VersionsRequest {
+            keys: list_request("", None, 1_000),
+            after_version: None,
+        };
+        let mut listed = BTreeMap::new();
+        for entry in store.list_versions(&request).await?.entries {
+            if let ListedVersion::Version { header, .. } = entry {
+                self.assert_not_removed(&header);
+                listed.insert(header.version, header.modified);
+            }
+        }
+        for (version, modified) in self.known.clone() {
+            if listed.get(&version) != Some(&modified) {
+                assert!(self.uncertain.contains(&modified), "{version:?} is lost");
+                self.set(version, None);
+            }
+        }
+        self.known = listed;
+        Ok(())
+    }
+
+    async fn execute(
+        &mut self,
+        store: &Store,
+        operation: Operation,
+        now: Timestamp,
+    ) -> Result<(), Error> {
+        if let Operation::Put(Versioning::Suspended) | Operation::Delete(Versioning::Suspended) =
+            operation
+        {
+            self.begin_change(VersionId::Null);
+        }
+        match operation {
+            Operation::Put(versioning) => {
+                let put = PutParams {
+                    versioning,
+                    now,
+                    ..put_params(1)
+                };
+                self.set(try_put(store, "k", &put, b"x").await?.version, Some(now));
+            }
+            Operation::Delete(versioning) => {
+                let marker = delete(store, versioning, None, now).await?.version;
+                self.set(marker.unwrap(), Some(now));
+            }
+            Operation::DeleteVersion(index) => {
+                if let Some(version) = self.known.keys().rev().nth(index).copied() {
+                    self.begin_change(version);
+                    delete(store, Versioning::Enabled, Some(version), now).await?;
+                    self.set(version, None);
+                }
+            }
+            Operation::Heal => heal(store).await?,
+            Operation::Read => self.assert_not_removed(&find(store, "k").await?.header),
+            Operation::List => self.check_listing(store).await?,
+        }
+        Ok(())
+    }
+}
+
+async fn heal(store: &Store) -> Result<(), Error> {
+    let key = key("k");
+    let report = store.healer().heal(bucket(), &key, HealDepth::Records);
+    report.await.map(drop)
+}
+
+async fn delete(
+    store: &Store,
+    versioning: Versioning,
+    version: Option<VersionId>,
+    now: Timestamp,
+) -> Result<DeleteOutput, Error> {
+    let delete = DeleteParams {
+        versioning,
+        version,
+        preconditions: Preconditions::Unconditional,
+        now,
+        bypass_governance: false,
+        context: None,
+    };
+    store.delete(bucket(), &key("k"), &delete).await
+}
+
+/// Runs the steps, and checks that no known version is lost and no removed one returns.
+async fn run_case(fixture: Fixture, steps: Vec<Step>) {
+    let mut model = Model::default();
+    for (epoch, step) in (1..).zip(&steps) {
+        let drives = &fixture.drives;
+        let fault = step
+            .fault
+            .map(|(index, fault)| (&drives[index % drives.len()], fault));
+        fault.inspect(|(drive, fault)| drive.inject_fault(*fault));
+        let writes = match step.stop {
+            Stop::During(writes) => writes,
+            Stop::Unmarked | Stop::Marked => usize::MAX,
+        };
+        let (store, write_budget) = crashing_store(&fixture, epoch, writes, &[]);
+        let now = Timestamp::from_millis(1_000 * epoch);
+        // Any operation may fail, or wait for a stalled drive.
+        drop(timeout(STEP_TIMEOUT, model.execute(&store, step.operation, now)).await);
+        if matches!(step.stop, Stop::Marked) {
+            quiesce().await;
+        }
+        write_budget.store(0, Ordering::Relaxed);
+        fault.inspect(|(drive, fault)| drive.clear_fault(*fault));
+    }
+    let store = fixture.store(steps.len() as u64 + 1);
+    heal(&store).await.unwrap();
+    model.check_listing(&store).await.unwrap();
+}
+
+fn step(operation: Operation, fault: (usize, Fault), stop: Stop) -> Step {
+    Step {
+        operation,
+        fault: Some(fault),
+        stop,
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn heal_does_not_restore_an_overwritten_null_version() {
+    let (enabled, suspended) = (Versioning::Enabled, Versioning::Suspended);
+    let offline = (0, Fault::Offline);
+    let steps = vec![
+        step(Operation::Put(enabled), (2, Fault::Offline), Stop::Marked),
+        step(
+            Operation::Delete(enabled),
+            (2, Fault::Offline),
+            Stop::During(1),
+        ),
+        step(
+            Operation::Delete(suspended),
+            (0, Fault::Stall),
+            Stop::Unmarked,
+        ),
+        step(Operation::Put(suspended), offline, Stop::Marked),
+        step(Operation::Put(suspended), offline, Stop::Marked),
+    ];
+    run_case(Fixture::new(2, 1), steps).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn read_does_not_restore_a_deleted_version() {
+    let put = Operation::Put(Versioning::Enabled);
+    let offline = |drive_index| (drive_index, Fault::Offline);
+    let steps = vec![
+        step(put, offline(2), Stop::Unmarked),
+        step(put, offline(0), Stop::Marked),
+        step(put, offline(0), Stop::Marked),
+        step(Operation::DeleteVersion(2), offline(0), Stop::Marked),
+        step(Operation::DeleteVersion(0), offline(1), Stop::Marked),
+        step(Operation::Read, offline(2), Stop::Marked),
+    ];
+    run_case(Fixture::new(2, 1), steps).await;
+}
+
+fn arb_step() -> impl Strategy<Value = Step> {
+    let versioning = || sample::select(&[Versioning::Enabled, Versioning::Suspended]);
+    let operation = prop_oneof![
+        3 => versioning().prop_map(Operation::Put),
+        2 => versioning().prop_map(Operation::Delete),
+        3 => (0..3_usize).prop_map(Operation::DeleteVersion),
+        2 => sample::select(&[Operation::Heal, Operation::Read, Operation::List]),
+    ];
+    let fault = prop_oneof![3 => Just(Fault::Offline), 1 => Just(Fault::Stall)];
+    let stop = prop_oneof![
+        1 => (1..4_usize).prop_map(Stop::During),
+        4 => sample::select(&[Stop::Unmarked, Stop::Marked]),
+    ];
+    let fault = option::weighted(0.9, (0..12_usize, fault));
+    (operation, fault, stop).prop_map(|(operation, fault, stop)| Step {
+        operation,
+        fault,
+        stop,
+    })
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig { cases: 200, failure_persistence: None, ..ProptestConfig::default() })]
+    #[test]
+    fn outdated_records_neither_replace_nor_restore_versions(
+        parity in 1..=2_u8,
+        steps in collection::vec(arb_step(), 4..16),
+    ) {
+        in_paused_time(run_case(Fixture::new(2, parity), steps));
+    }
+}
