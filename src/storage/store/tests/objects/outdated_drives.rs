@@ -1,8 +1,9 @@
 //! Each change of one key is made by a new process, and can miss a drive or be interrupted. Drives
 //! therefore keep outdated records that were never marked as committed.
 
-use std::collections::BTreeMap;
-use std::sync::atomic::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use drive::Fault;
@@ -10,15 +11,15 @@ use proptest::prelude::{Just, ProptestConfig, Strategy, prop_oneof, proptest};
 use proptest::{collection, option, sample};
 use store::{
     DeleteOutput, DeleteParams, Error, HealDepth, ListedVersion, Preconditions, PutParams, Store,
-    Versioning, VersionsRequest,
+    StoreServices, Versioning, VersionsRequest,
 };
 use tokio::time::timeout;
-use types::{RecordHeader, Timestamp, VersionId};
+use types::{Epoch, RecordHeader, Timestamp, VersionId};
 
 use crate::fixture::{
-    Fixture, bucket, find, in_paused_time, key, list_request, put_params, quiesce, try_put,
+    Fixture, bucket, find, in_paused_time, key, list_request, put_params, quiesce, slot_of, try_put,
 };
-use crate::upload_crashes::crashing_store;
+use crate::upload_crashes::crashing_config;
 
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -57,8 +58,8 @@ struct Step {
 struct Model {
     /// The last write of each version that was acknowledged or listed, and not removed since.
     known: BTreeMap<VersionId, Timestamp>,
-    /// Writes that a change has begun to replace or delete.
-    uncertain: Vec<Timestamp>,
+    /// Versions whose last change was not acknowledged. It may take effect at any later time.
+    uncertain: BTreeSet<VersionId>,
     /// Writes that were replaced or deleted.
     removed: Vec<Timestamp>,
 }
@@ -72,9 +73,9 @@ impl Model {
         self.known.extend(modified.map(|time| (version, time)));
     }
 
-    /// Records that a change of `version` begins. It may take effect without a response.
-    fn begin_change(&mut self, version: VersionId) {
-        self.uncertain.extend(self.known.get(&version));
+    fn acknowledge(&mut self, version: VersionId, modified: Option<Timestamp>) {
+        self.uncertain.remove(&version);
+        self.set(version, modified);
     }
 
     fn assert_not_removed(&self, header: &RecordHeader) {
@@ -96,7 +97,7 @@ impl Model {
         }
         for (version, modified) in self.known.clone() {
             if listed.get(&version) != Some(&modified) {
-                assert!(self.uncertain.contains(&modified), "{version:?} is lost");
+                assert!(self.uncertain.contains(&version), "{version:?} is lost");
                 self.set(version, None);
             }
         }
@@ -113,7 +114,7 @@ impl Model {
         if let Operation::Put(Versioning::Suspended) | Operation::Delete(Versioning::Suspended) =
             operation
         {
-            self.begin_change(VersionId::Null);
+            self.uncertain.insert(VersionId::Null);
         }
         match operation {
             Operation::Put(versioning) => {
@@ -122,17 +123,18 @@ impl Model {
                     now,
                     ..put_params(1)
                 };
-                self.set(try_put(store, "k", &put, b"x").await?.version, Some(now));
+                let version = try_put(store, "k", &put, b"x").await?.version;
+                self.acknowledge(version, Some(now));
             }
             Operation::Delete(versioning) => {
                 let marker = delete(store, versioning, None, now).await?.version;
-                self.set(marker.unwrap(), Some(now));
+                self.acknowledge(marker.unwrap(), Some(now));
             }
             Operation::DeleteVersion(index) => {
                 if let Some(version) = self.known.keys().rev().nth(index).copied() {
-                    self.begin_change(version);
+                    self.uncertain.insert(version);
                     delete(store, Versioning::Enabled, Some(version), now).await?;
-                    self.set(version, None);
+                    self.acknowledge(version, None);
                 }
             }
             Operation::Heal => heal(store).await?,
@@ -179,7 +181,9 @@ async fn run_case(fixture: Fixture, steps: Vec<Step>) {
             Stop::During(writes) => writes,
             Stop::Unmarked | Stop::Marked => usize::MAX,
         };
-        let (store, write_budget) = crashing_store(&fixture, epoch, writes, &[]);
+        let write_budget = Arc::new(AtomicUsize::new(writes));
+        let store = crashing_config(&fixture, &write_budget, &[]).start(StoreServices::fixture());
+        store.grant(slot_of("k"), Epoch::new(0, epoch));
         let now = Timestamp::from_millis(1_000 * epoch);
         // Any operation may fail, or wait for a stalled drive.
         drop(timeout(STEP_TIMEOUT, model.execute(&store, step.operation, now)).await);
@@ -239,34 +243,39 @@ async fn read_does_not_restore_a_deleted_version() {
     run_case(Fixture::new(2, 1), steps).await;
 }
 
-fn arb_step() -> impl Strategy<Value = Step> {
+/// Returns steps that share a fault, so that a drive can miss several changes in a row.
+fn arb_outage() -> impl Strategy<Value = Vec<Step>> {
     let versioning = || sample::select(&[Versioning::Enabled, Versioning::Suspended]);
     let operation = prop_oneof![
-        3 => versioning().prop_map(Operation::Put),
+        4 => versioning().prop_map(Operation::Put),
         2 => versioning().prop_map(Operation::Delete),
-        3 => (0..3_usize).prop_map(Operation::DeleteVersion),
-        2 => sample::select(&[Operation::Heal, Operation::Read, Operation::List]),
+        4 => (0..3_usize).prop_map(Operation::DeleteVersion),
+        2 => Just(Operation::Read),
+        1 => sample::select(&[Operation::Heal, Operation::List]),
     ];
-    let fault = prop_oneof![3 => Just(Fault::Offline), 1 => Just(Fault::Stall)];
     let stop = prop_oneof![
         1 => (1..4_usize).prop_map(Stop::During),
         4 => sample::select(&[Stop::Unmarked, Stop::Marked]),
     ];
-    let fault = option::weighted(0.9, (0..12_usize, fault));
-    (operation, fault, stop).prop_map(|(operation, fault, stop)| Step {
-        operation,
-        fault,
-        stop,
+    let fault = prop_oneof![3 => Just(Fault::Offline), 1 => Just(Fault::Stall)];
+    let fault = option::weighted(0.95, (0..12_usize, fault));
+    (fault, collection::vec((operation, stop), 1..4)).prop_map(|(fault, steps)| {
+        let with_fault = |(operation, stop)| Step {
+            operation,
+            fault,
+            stop,
+        };
+        steps.into_iter().map(with_fault).collect()
     })
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 200, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig { cases: 100, failure_persistence: None, ..ProptestConfig::default() })]
     #[test]
     fn outdated_records_neither_replace_nor_restore_versions(
         parity in 1..=2_u8,
-        steps in collection::vec(arb_step(), 4..16),
+        outages in collection::vec(arb_outage(), 3..16),
     ) {
-        in_paused_time(run_case(Fixture::new(2, parity), steps));
+        in_paused_time(run_case(Fixture::new(2, parity), outages.concat()));
     }
 }
