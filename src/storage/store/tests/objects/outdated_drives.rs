@@ -10,15 +10,18 @@ use drive::Fault;
 use proptest::prelude::{Just, ProptestConfig, Strategy, prop_oneof, proptest};
 use proptest::{collection, option, sample};
 use store::{
-    DeleteOutput, DeleteParams, Error, HealDepth, ListedVersion, Preconditions, PutParams, Store,
-    StoreServices, Versioning, VersionsRequest,
+    DeleteOutput, DeleteParams, Error, ForeignVersion, HealDepth, ListedVersion, Preconditions,
+    PutParams, Store, StoreServices, Versioning, VersionsRequest,
 };
 use tokio::time::timeout;
 use types::{Epoch, RecordHeader, Timestamp, VersionId};
 
 use crate::fixture::{
-    Fixture, bucket, find, in_paused_time, key, list_request, put_params, quiesce, slot_of, try_put,
+    Fixture, bucket, find, get_version, in_paused_time, key, list_request, put_params, quiesce,
+    slot_of, try_put,
 };
+use crate::foreign;
+use crate::heal_scan::run_scan;
 use crate::upload_crashes::crashing_config;
 
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
@@ -26,11 +29,16 @@ const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 #[derive(Debug, Clone, Copy)]
 enum Operation {
     Put(Versioning),
+    /// Writes a foreign version with this ID, unless it may exist. It ranks below native ones.
+    Import(u8),
     /// Creates a delete marker.
     Delete(Versioning),
     /// Deletes a known version, counted from the highest ID.
     DeleteVersion(usize),
+    /// Tags a version that is selected in the same way.
+    Tag(usize),
     Heal,
+    Scan,
     Read,
     List,
 }
@@ -126,6 +134,31 @@ impl Model {
                 let version = try_put(store, "k", &put, b"x").await?.version;
                 self.acknowledge(version, Some(now));
             }
+            Operation::Import(number) => {
+                let modified = Timestamp::from_millis(now.as_millis() / 1_000);
+                let version = ForeignVersion {
+                    modified: modified.into(),
+                    ..foreign::version(number)
+                };
+                if !self.known.contains_key(&version.id) && self.uncertain.insert(version.id) {
+                    let put = PutParams {
+                        versioning: Versioning::Enabled,
+                        preconditions: Preconditions::Foreign(version),
+                        now,
+                        ..put_params(1)
+                    };
+                    try_put(store, "k", &put, b"x").await?;
+                    self.acknowledge(version.id, Some(modified));
+                }
+            }
+            Operation::Tag(index) => {
+                let version = self.known.keys().rev().nth(index).copied();
+                let tags = vec![("step".to_owned(), now.as_millis().to_string())];
+                store
+                    .set_tags(bucket(), &key("k"), version, tags, None)
+                    .await?;
+            }
+            Operation::Scan => drop(run_scan(store, HealDepth::Records).await),
             Operation::Delete(versioning) => {
                 let marker = delete(store, versioning, None, now).await?.version;
                 self.acknowledge(marker.unwrap(), Some(now));
@@ -196,6 +229,16 @@ async fn run_case(fixture: Fixture, steps: Vec<Step>) {
     let store = fixture.store(steps.len() as u64 + 1);
     heal(&store).await.unwrap();
     model.check_listing(&store).await.unwrap();
+    for version in model.known.into_keys() {
+        let result = get_version(&store, "k", Some(version)).await;
+        assert!(
+            matches!(
+                result.as_deref(),
+                Ok(b"x") | Err(Error::DeleteMarker { .. })
+            ),
+            "{result:?}"
+        );
+    }
 }
 
 fn step(operation: Operation, fault: (usize, Fault), stop: Stop) -> Step {
@@ -250,15 +293,17 @@ fn arb_outage() -> impl Strategy<Value = Vec<Step>> {
         4 => versioning().prop_map(Operation::Put),
         2 => versioning().prop_map(Operation::Delete),
         4 => (0..3_usize).prop_map(Operation::DeleteVersion),
+        1 => (0..2_u8).prop_map(Operation::Import),
+        1 => (0..3_usize).prop_map(Operation::Tag),
         2 => Just(Operation::Read),
-        1 => sample::select(&[Operation::Heal, Operation::List]),
+        1 => sample::select(&[Operation::Heal, Operation::Scan, Operation::List]),
     ];
     let stop = prop_oneof![
-        1 => (1..4_usize).prop_map(Stop::During),
+        1 => (1..5_usize).prop_map(Stop::During),
         4 => sample::select(&[Stop::Unmarked, Stop::Marked]),
     ];
     let fault = prop_oneof![3 => Just(Fault::Offline), 1 => Just(Fault::Stall)];
-    let fault = option::weighted(0.95, (0..12_usize, fault));
+    let fault = option::weighted(0.95, (0..60_usize, fault));
     (fault, collection::vec((operation, stop), 1..4)).prop_map(|(fault, steps)| {
         let with_fault = |(operation, stop)| Step {
             operation,
@@ -273,9 +318,9 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 100, failure_persistence: None, ..ProptestConfig::default() })]
     #[test]
     fn outdated_records_neither_replace_nor_restore_versions(
-        parity in 1..=2_u8,
+        (data, parity) in sample::select(&[(2, 1), (2, 2), (3, 1), (3, 2)]),
         outages in collection::vec(arb_outage(), 3..16),
     ) {
-        in_paused_time(run_case(Fixture::new(2, parity), outages.concat()));
+        in_paused_time(run_case(Fixture::new(data, parity), outages.concat()));
     }
 }
