@@ -152,7 +152,7 @@ async fn run_case(sets: usize, steps: Vec<Step>, requests: Vec<ListRequest>) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 300, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(300))]
     #[test]
     fn listing_matches_model(
         sets in sample::select(vec![1, 4]),

@@ -315,7 +315,7 @@ fn arb_outage() -> impl Strategy<Value = Vec<Step>> {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 100, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(100))]
     #[test]
     fn outdated_records_neither_replace_nor_restore_versions(
         (data, parity) in sample::select(&[(2, 1), (2, 2), (3, 1), (3, 2)]),

@@ -255,7 +255,7 @@ async fn run_case(steps: Vec<Step>, requests: Vec<VersionsRequest>) {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig { cases: 150, failure_persistence: None, ..ProptestConfig::default() })]
+    #![proptest_config(ProptestConfig::with_cases(150))]
     #[test]
     fn version_listing_matches_model(
         steps in steps(),
