@@ -409,9 +409,7 @@ impl<'a> Healer<'a> {
         Box::pin(async move { drop(self.lock_unhealed_checkpoint().await) })
     }
 
-    /// Writes the list of unhealed keys to the local drives if it has changed since the last call.
-    ///
-    /// Write errors are logged, and not retried until the list changes again.
+    /// Writes the list of unhealed keys to the local drives, unless one of them has stored it.
     pub fn save_unhealed(self) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let mut checkpoint = self.lock_unhealed_checkpoint().await;
@@ -420,10 +418,12 @@ impl<'a> Healer<'a> {
                 .iter()
                 .map(|namespace| (usize::from(namespace.id), &namespace.unhealed));
             let current = encode_checkpoint(&lists.collect::<Vec<_>>());
-            if current != *checkpoint {
-                self.store
+            let store = self.store;
+            if current != *checkpoint
+                && store
                     .save_checkpoint(UNHEALED_CHECKPOINT, current.clone())
-                    .await;
+                    .await
+            {
                 *checkpoint = current;
             }
         })

@@ -120,6 +120,21 @@ async fn bad_shard_found_by_read_is_healed_after_restart() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn unhealed_list_is_saved_again_if_no_drive_stored_it() {
+    let fixture = Fixture::new(2, 2);
+    let store = with_many_files(&fixture).await;
+    remove_shard_files(&store, &fixture.drives[1..], 0).await;
+    assert!(get(&store, "000").await.is_err());
+    let drives = || fixture.drives.iter();
+    drives().for_each(|drive| drive.inject_fault(Fault::ReadOnly));
+    store.healer().save_unhealed().await;
+    drives().for_each(|drive| drive.clear_fault(Fault::ReadOnly));
+    store.healer().save_unhealed().await;
+    let copies = store.load_checkpoint_copies(UNHEALED_CHECKPOINT).await;
+    assert!(copies.len() == 4 && !copies[0].is_empty(), "{copies:?}");
+}
+
+#[tokio::test(start_paused = true)]
 async fn lost_version_is_reported_after_restart_until_deleted() {
     let fixture = Fixture::new(2, 2);
     let store = fixture.store(1);
