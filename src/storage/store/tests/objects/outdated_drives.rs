@@ -56,7 +56,8 @@ enum Stop {
 #[derive(Debug, Clone, Copy)]
 struct Step {
     operation: Operation,
-    /// A drive that is offline, or that executes the step's requests after it.
+    /// A drive that is offline, that executes the step's requests after it, or that is replaced
+    /// before the step and rebuilt after it.
     fault: Option<(usize, Fault)>,
     stop: Stop,
 }
@@ -204,11 +205,13 @@ async fn delete(
 /// Runs the steps, and checks that no known version is lost and no removed one returns.
 async fn run_case(fixture: Fixture, steps: Vec<Step>) {
     let mut model = Model::default();
-    for (epoch, step) in (1..).zip(&steps) {
+    for (epoch, step) in (1..).step_by(2).zip(&steps) {
         let drives = &fixture.drives;
         let fault = step
             .fault
             .map(|(index, fault)| (&drives[index % drives.len()], fault));
+        let replaced = fault.filter(|(_, fault)| *fault == Fault::Rebuilding);
+        replaced.inspect(|(drive, _)| drive.wipe());
         fault.inspect(|(drive, fault)| drive.inject_fault(*fault));
         let writes = match step.stop {
             Stop::During(writes) => writes,
@@ -224,9 +227,13 @@ async fn run_case(fixture: Fixture, steps: Vec<Step>) {
             quiesce().await;
         }
         write_budget.store(0, Ordering::Relaxed);
+        if replaced.is_some() {
+            let store = fixture.store(epoch + 1);
+            assert_eq!(store.healer().rebuild_all().await.len(), 1);
+        }
         fault.inspect(|(drive, fault)| drive.clear_fault(*fault));
     }
-    let store = fixture.store(steps.len() as u64 + 1);
+    let store = fixture.store(2 * steps.len() as u64 + 1);
     heal(&store).await.unwrap();
     model.check_listing(&store).await.unwrap();
     for version in model.known.into_keys() {
@@ -302,7 +309,7 @@ fn arb_outage() -> impl Strategy<Value = Vec<Step>> {
         1 => (1..5_usize).prop_map(Stop::During),
         4 => sample::select(&[Stop::Unmarked, Stop::Marked]),
     ];
-    let fault = prop_oneof![3 => Just(Fault::Offline), 1 => Just(Fault::Stall)];
+    let fault = prop_oneof![12 => Just(Fault::Offline), 4 => Just(Fault::Stall), 1 => Just(Fault::Rebuilding)];
     let fault = option::weighted(0.95, (0..60_usize, fault));
     (fault, collection::vec((operation, stop), 1..4)).prop_map(|(fault, steps)| {
         let with_fault = |(operation, stop)| Step {
