@@ -48,6 +48,7 @@ mod heal;
 mod history;
 mod list;
 mod mutants;
+mod owner;
 mod read;
 mod recovery;
 mod responses;
@@ -68,6 +69,7 @@ pub use list::{ListDecision, decide_listing, decide_version_listing};
 #[cfg(feature = "mutants")]
 pub use mutants::disable_rule;
 pub use mutants::{ProtocolRule, is_rule_disabled};
+pub use owner::{KeyOwner, decide_owner};
 pub use read::{ReadDecision, VersionsDecision, decide_read, decide_reread, decide_versions};
 pub use recovery::{RecoveryDecision, decide_recovery, decide_recovery_excluding};
 pub use responses::{QuorumResponses, ReplicaRecord, VersionSelector};

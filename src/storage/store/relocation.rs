@@ -3,7 +3,7 @@
 //! Such a key has a source and a target set, and belongs to the source for as long as that has a
 //! live version. Before the leaseholder changes the key, it ensures that only one set has, or can
 //! ever reveal, any version. Moving the key is such a change: all versions are copied before any is
-//! deleted. After a crash, the set with more versions is therefore authoritative.
+//! deleted. After a crash, [`decide_owner`] tells which set is authoritative.
 
 pub(crate) mod versions;
 
@@ -11,7 +11,7 @@ use std::cmp::Reverse;
 use std::sync::Arc;
 
 use drive::{InlineFrames, KeySpace, RecordKey, Scan, VersionSelector};
-use quorum::{ListDecision, ProtocolRule, is_rule_disabled};
+use quorum::{KeyOwner, ListDecision, ProtocolRule, decide_owner, is_rule_disabled};
 use types::{
     BucketId, ObjectKey, RecordHeader, RecordKind, SequenceNumber, Slot, Timestamp, VersionId,
     sort_versions,
@@ -131,10 +131,6 @@ impl KeyRelocation {
     ) -> Result<&Arc<ErasureSet>, Error> {
         let in_source = source.live_versions();
         let in_target = target.live_versions();
-        let same = |one: &RecordHeader, other: &RecordHeader| {
-            (one.version, one.created_seq) == (other.version, other.created_seq)
-        };
-        let source_has = |header: &RecordHeader| in_source.iter().any(|other| same(header, other));
         let created_seq = source.max_created_seq().max(target.max_created_seq());
         // If the relocation was reversed, the source may have an unseen partial copy from an earlier
         // lease.
@@ -144,16 +140,14 @@ impl KeyRelocation {
                 && header.created_seq.epoch != source.recovered.lease.epoch
                 && !is_rule_disabled(ProtocolRule::PurgeHiddenCopies)
         });
-        let source_wins = match (in_source.is_empty(), in_target.is_empty()) {
-            (true, false) => {
+        let source_wins = match decide_owner(&source.all_versions(), &target.all_versions()) {
+            Some(KeyOwner::Target) if in_source.is_empty() => {
                 source.purge(&copied, None).await?;
                 target.advance_past(source)?;
                 return Ok(&self.target);
             }
-            // If the source lacks a version that the target has, deletion from the source had
-            // started.
-            (false, _) => in_target.iter().all(source_has),
-            (true, true) => {
+            Some(owner) => owner == KeyOwner::Source,
+            None => {
                 let key = &self.key;
                 let slot = self.location.slot;
                 is_pinned_by_upload(&self.source, &self.target, self.bucket, key, slot).await?
@@ -247,6 +241,21 @@ impl<'a> RelocationSide<'a> {
             .unwrap_or(SequenceNumber::ZERO)
     }
 
+    /// Returns the `prev` in this set for a version of the other set.
+    ///
+    /// The version's own `prev` can skip versions that only this set knows, and would void those of
+    /// their records that are committed but not marked.
+    pub(crate) fn predecessor_of(&self, header: &RecordHeader) -> SequenceNumber {
+        if header.version == VersionId::Null && header.prev == SequenceNumber::ZERO {
+            // A blind put has no predecessor and voids no version.
+            return SequenceNumber::ZERO;
+        }
+        let known = self.recovered.history.versions.iter();
+        let created = known.map(|version| version.header.created_seq);
+        let older = created.filter(|created_seq| *created_seq < header.created_seq);
+        older.max().unwrap_or(SequenceNumber::ZERO).max(header.prev)
+    }
+
     /// Advances this set's sequence past the last number that `other` issued.
     ///
     /// The sets count independently, and a barrier may name a version of either as its predecessor.
@@ -287,10 +296,14 @@ impl<'a> RelocationSide<'a> {
         known: &[RecordHeader],
         created_seq: Option<SequenceNumber>,
     ) -> Result<(), Error> {
-        let hidden = if self.all_responded { &[] } else { known };
+        let hidden = known.iter().filter(|_| !self.all_responded);
+        let hidden = hidden.map(|header| RecordHeader {
+            prev: self.predecessor_of(header),
+            ..*header
+        });
         // Delete both kinds in one sorted pass, so that an interruption never leaves a hidden
         // version without the newer ones.
-        let mut versions = [hidden, &self.live_versions()].concat();
+        let mut versions = Vec::from_iter(hidden.chain(self.live_versions()));
         if !is_rule_disabled(ProtocolRule::PurgeOldestFirst) {
             versions.sort_by_key(|header| Reverse(header.created_seq));
             sort_versions(&mut versions, |header| header);

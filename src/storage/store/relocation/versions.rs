@@ -10,7 +10,7 @@ use std::time::Duration;
 use drive::NO_SHARD;
 use quorum::DriveMask;
 use tokio::time::Instant;
-use types::{DataLocation, RecordHeader, SequenceNumber, VersionId, WriteSet};
+use types::{DataLocation, RecordHeader, SequenceNumber, WriteSet};
 
 use crate::commit::reencode::fetch_and_reencode;
 use crate::commit::rewrite::{fetch_record, shardless_payload};
@@ -134,8 +134,9 @@ impl KeyRelocation {
             }
         }
         source.advance_past(&target)?;
-        source.delete_versions(&versions).await?;
+        // The barrier comes first: once the source is empty, the key has left it even after a crash.
         source.write_barrier(source.max_created_seq()).await?;
+        source.delete_versions(&versions).await?;
         self.source.counters.count_moved_key(&versions);
         Ok(Some(MoveOutcome::Moved))
     }
@@ -148,7 +149,7 @@ impl KeyRelocation {
     ) -> Result<(), Error> {
         let mut payload = copy.payload;
         let record = Arc::make_mut(&mut payload.record);
-        record.header.prev = predecessor(&record.header, &target.recovered.history.versions);
+        record.header.prev = target.predecessor_of(&record.header);
         let guard = target.guard.clone();
         let lease = target.recovered.lease;
         let Some(parts) = copy.parts else {
@@ -389,7 +390,7 @@ impl KeyRelocation {
             return Err(NOT_LEASEHOLDER);
         }
         let header = &mut Arc::make_mut(&mut copy.payload.record).header;
-        header.prev = predecessor(header, &target.recovered.history.versions);
+        header.prev = target.predecessor_of(header);
         header.seq = seq;
         let written = replicate_record(&self.target, lease, copy.payload).await;
         (usize::try_from(written) == Ok(self.target.len()))
@@ -408,18 +409,6 @@ fn drop_outdated(copies: &mut StagedCopies, versions: &[RecordHeader]) {
 /// Returns whether a version's data is copied before its key is locked.
 fn is_large(header: &RecordHeader) -> bool {
     matches!(header.location, DataLocation::File | DataLocation::Parts)
-}
-
-/// Returns the predecessor for a copy, such that no version known to the target set was created
-/// between the two.
-fn predecessor(header: &RecordHeader, known: &[quorum::DecidedRecord]) -> SequenceNumber {
-    if header.version == VersionId::Null && header.prev == SequenceNumber::ZERO {
-        // A blind put has no predecessor and voids no version.
-        return SequenceNumber::ZERO;
-    }
-    let created = known.iter().map(|version| version.header.created_seq);
-    let older = created.filter(|created_seq| *created_seq < header.created_seq);
-    older.max().unwrap_or(SequenceNumber::ZERO).max(header.prev)
 }
 
 /// What accompanies the copy of a lost version.

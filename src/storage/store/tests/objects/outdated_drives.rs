@@ -17,12 +17,14 @@ use tokio::time::timeout;
 use types::{Epoch, RecordHeader, Timestamp, VersionId};
 
 use crate::fixture::{
-    Fixture, bucket, find, get_version, in_paused_time, key, list_request, put_params, quiesce,
-    slot_of, try_put,
+    Config, Fixture, bucket, find, get_version, in_paused_time, key, list_request, put_params,
+    quiesce, slot_of, try_put,
 };
 use crate::foreign;
 use crate::heal_scan::run_scan;
+use crate::relocation::{relocate_all, run_pass};
 use crate::upload_crashes::crashing_config;
+use crate::width::{Stage, TwoWidths};
 
 const STEP_TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -39,6 +41,8 @@ enum Operation {
     Tag(usize),
     Heal,
     Scan,
+    /// Moves the key, if the width is changing.
+    Relocate,
     Read,
     List,
 }
@@ -159,6 +163,7 @@ impl Model {
                     .set_tags(bucket(), &key("k"), version, tags, None)
                     .await?;
             }
+            Operation::Relocate => drop(run_pass(store.relocator()).await),
             Operation::Scan => drop(run_scan(store, HealDepth::Records).await),
             Operation::Delete(versioning) => {
                 let marker = delete(store, versioning, None, now).await?.version;
@@ -185,6 +190,16 @@ async fn heal(store: &Store) -> Result<(), Error> {
     report.await.map(drop)
 }
 
+/// Runs rounds until the rebuild is complete. A round can leave undecided keys to the next.
+async fn rebuild(store: &Store) {
+    for _ in 0..5 {
+        if !store.healer().rebuild_all().await.is_empty() {
+            return;
+        }
+    }
+    panic!("the rebuild does not complete");
+}
+
 async fn delete(
     store: &Store,
     versioning: Versioning,
@@ -202,49 +217,116 @@ async fn delete(
     store.delete(bucket(), &key("k"), &delete).await
 }
 
-/// Runs the steps, and checks that no known version is lost and no removed one returns.
-async fn run_case(fixture: Fixture, steps: Vec<Step>) {
-    let mut model = Model::default();
-    for (epoch, step) in (1..).step_by(2).zip(&steps) {
-        let drives = &fixture.drives;
-        let fault = step
-            .fault
-            .map(|(index, fault)| (&drives[index % drives.len()], fault));
-        let replaced = fault.filter(|(_, fault)| *fault == Fault::Rebuilding);
-        replaced.inspect(|(drive, _)| drive.wipe());
-        fault.inspect(|(drive, fault)| drive.inject_fault(*fault));
+/// The drives of one case, and what clients know about them.
+struct Case {
+    widths: TwoWidths,
+    model: Model,
+    epoch: u64,
+}
+
+impl Case {
+    fn new(data: u8, parity: u8) -> Self {
+        Self {
+            widths: TwoWidths::from_old(&Fixture::new(data, parity), 2, 1),
+            model: Model::default(),
+            epoch: 0,
+        }
+    }
+
+    fn start_store(&mut self, stage: Stage) -> Store {
+        self.epoch += 1;
+        self.widths.store(self.epoch, stage)
+    }
+
+    async fn run(&mut self, stage: Stage, steps: &[Step]) {
+        let drives = match stage {
+            Stage::Old => self.widths.old.drives.clone(),
+            _ => self.widths.all.drives.clone(),
+        };
+        for step in steps {
+            let fault = step
+                .fault
+                .map(|(index, fault)| (&drives[index % drives.len()], fault));
+            let replaced = fault.filter(|(_, fault)| *fault == Fault::Rebuilding);
+            replaced.inspect(|(drive, _)| drive.wipe());
+            fault.inspect(|(drive, fault)| drive.inject_fault(*fault));
+            self.run_process(stage, step).await;
+            if replaced.is_some() {
+                rebuild(&self.start_store(stage)).await;
+            }
+            fault.inspect(|(drive, fault)| drive.clear_fault(*fault));
+        }
+    }
+
+    async fn run_process(&mut self, stage: Stage, step: &Step) {
         let writes = match step.stop {
             Stop::During(writes) => writes,
             Stop::Unmarked | Stop::Marked => usize::MAX,
         };
         let write_budget = Arc::new(AtomicUsize::new(writes));
-        let store = crashing_config(&fixture, &write_budget, &[]).start(StoreServices::fixture());
-        store.grant(slot_of("k"), Epoch::new(0, epoch));
-        let now = Timestamp::from_millis(1_000 * epoch);
+        let config = Config {
+            layout: self.widths.layout(stage),
+            ..crashing_config(&self.widths.all, &write_budget, &[])
+        };
+        let store = config.start(StoreServices::fixture());
+        self.epoch += 1;
+        store.grant(slot_of("k"), Epoch::new(0, self.epoch));
+        let now = Timestamp::from_millis(1_000 * self.epoch);
         // Any operation may fail, or wait for a stalled drive.
-        drop(timeout(STEP_TIMEOUT, model.execute(&store, step.operation, now)).await);
+        drop(
+            timeout(
+                STEP_TIMEOUT,
+                self.model.execute(&store, step.operation, now),
+            )
+            .await,
+        );
         if matches!(step.stop, Stop::Marked) {
             quiesce().await;
         }
         write_budget.store(0, Ordering::Relaxed);
-        if replaced.is_some() {
-            let store = fixture.store(epoch + 1);
-            assert_eq!(store.healer().rebuild_all().await.len(), 1);
-        }
-        fault.inspect(|(drive, fault)| drive.clear_fault(*fault));
     }
-    let store = fixture.store(2 * steps.len() as u64 + 1);
-    heal(&store).await.unwrap();
-    model.check_listing(&store).await.unwrap();
-    for version in model.known.into_keys() {
-        let result = get_version(&store, "k", Some(version)).await;
-        assert!(
-            matches!(
-                result.as_deref(),
-                Ok(b"x") | Err(Error::DeleteMarker { .. })
-            ),
-            "{result:?}"
-        );
+
+    /// Checks that no known version is lost, and that no removed one has returned.
+    async fn check(mut self, stage: Stage) {
+        let store = self.start_store(stage);
+        heal(&store).await.unwrap();
+        self.model.check_listing(&store).await.unwrap();
+        for version in self.model.known.into_keys() {
+            let result = get_version(&store, "k", Some(version)).await;
+            assert!(
+                matches!(
+                    result.as_deref(),
+                    Ok(b"x") | Err(Error::DeleteMarker { .. })
+                ),
+                "{result:?}"
+            );
+        }
+    }
+}
+
+/// Runs one to three lists of steps: before a change of width, during it, and after its
+/// cancellation.
+async fn run_case(mut case: Case, stages: &[Vec<Step>]) {
+    let mut last = Stage::Old;
+    let order = [Stage::Old, Stage::Relocating, Stage::Reversed];
+    for (stage, steps) in order.into_iter().zip(stages) {
+        case.run(stage, steps).await;
+        last = stage;
+    }
+    if !matches!(last, Stage::Old) {
+        relocate_all(&case.start_store(last), "last pass").await;
+    }
+    match last {
+        Stage::Relocating => case.check(Stage::New).await,
+        _ => case.check(Stage::Old).await,
+    }
+}
+
+fn healthy(operation: Operation, stop: Stop) -> Step {
+    Step {
+        operation,
+        fault: None,
+        stop,
     }
 }
 
@@ -275,7 +357,7 @@ async fn heal_does_not_restore_an_overwritten_null_version() {
         step(Operation::Put(suspended), offline, Stop::Marked),
         step(Operation::Put(suspended), offline, Stop::Marked),
     ];
-    run_case(Fixture::new(2, 1), steps).await;
+    run_case(Case::new(2, 1), &[steps]).await;
 }
 
 #[tokio::test(start_paused = true)]
@@ -290,7 +372,54 @@ async fn read_does_not_restore_a_deleted_version() {
         step(Operation::DeleteVersion(0), offline(1), Stop::Marked),
         step(Operation::Read, offline(2), Stop::Marked),
     ];
-    run_case(Fixture::new(2, 1), steps).await;
+    run_case(Case::new(2, 1), &[steps]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn change_during_a_change_of_width_does_not_undo_a_deletion() {
+    let put = Operation::Put(Versioning::Enabled);
+    let offline = |operation, stop| step(operation, (0, Fault::Offline), stop);
+    let old = vec![
+        healthy(put, Stop::Marked),
+        healthy(Operation::DeleteVersion(0), Stop::Unmarked),
+    ];
+    let relocating = vec![
+        healthy(put, Stop::Marked),
+        offline(Operation::DeleteVersion(0), Stop::Marked),
+        offline(put, Stop::Marked),
+        offline(Operation::Relocate, Stop::Marked),
+    ];
+    run_case(Case::new(2, 2), &[old, relocating]).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn interrupted_write_does_not_hide_a_key_whose_move_was_interrupted() {
+    for writes in 1..10 {
+        let old = vec![
+            healthy(Operation::Put(Versioning::Enabled), Stop::Marked),
+            healthy(Operation::Delete(Versioning::Enabled), Stop::During(1)),
+        ];
+        let relocating = vec![
+            step(
+                Operation::Relocate,
+                (0, Fault::Offline),
+                Stop::During(writes),
+            ),
+            step(Operation::List, (1, Fault::Offline), Stop::Marked),
+        ];
+        run_case(Case::new(2, 1), &[old, relocating]).await;
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn interrupted_write_does_not_replace_a_key_after_a_cancelled_change_of_width() {
+    let [versioned, null] = [Versioning::Enabled, Versioning::Suspended].map(Operation::Put);
+    let offline = |operation| step(operation, (0, Fault::Offline), Stop::Marked);
+    let old = vec![healthy(versioned, Stop::During(2)), offline(null)];
+    let relocating = vec![offline(Operation::Relocate)];
+    // These supersede the null version, which was the only evidence against the first write.
+    let reversed = vec![offline(null), offline(versioned), offline(Operation::Scan)];
+    run_case(Case::new(2, 1), &[old, relocating, reversed]).await;
 }
 
 /// Returns steps that share a fault, so that a drive can miss several changes in a row.
@@ -303,6 +432,7 @@ fn arb_outage() -> impl Strategy<Value = Vec<Step>> {
         1 => (0..2_u8).prop_map(Operation::Import),
         1 => (0..3_usize).prop_map(Operation::Tag),
         2 => Just(Operation::Read),
+        2 => Just(Operation::Relocate),
         1 => sample::select(&[Operation::Heal, Operation::Scan, Operation::List]),
     ];
     let stop = prop_oneof![
@@ -328,6 +458,15 @@ proptest! {
         (data, parity) in sample::select(&[(2, 1), (2, 2), (3, 1), (3, 2)]),
         outages in collection::vec(arb_outage(), 3..16),
     ) {
-        in_paused_time(run_case(Fixture::new(data, parity), outages.concat()));
+        in_paused_time(run_case(Case::new(data, parity), &[outages.concat()]));
+    }
+
+    #[test]
+    fn outdated_records_do_not_return_in_a_change_of_width(
+        parity in 1..=2_u8,
+        stages in collection::vec(collection::vec(arb_outage(), 0..6), 2..=3),
+    ) {
+        let stages = Vec::from_iter(stages.iter().map(|outages| outages.concat()));
+        in_paused_time(run_case(Case::new(2, parity), &stages));
     }
 }

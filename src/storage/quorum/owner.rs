@@ -1,0 +1,87 @@
+//! Decides which set owns a key while its slot relocates between namespaces (decision 0010).
+
+use std::collections::BTreeMap;
+
+use types::{RecordHeader, RecordKind, SequenceNumber};
+
+/// One of the two sets of a relocating key.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum KeyOwner {
+    /// The set that the slot is leaving.
+    Source,
+    /// The set that the slot moves to.
+    Target,
+}
+
+/// Returns the set whose versions are kept, or `None` if neither has a live version.
+///
+/// Each argument has the newest record of every version in that set, including tombstones.
+///
+/// An interrupted move leaves one set with a subset of the other's versions. If each set has a
+/// version that the other lacks, an interrupted write was completed in a set that the key had left.
+/// That can be either set, because a relocation can be reversed. The set that received such a
+/// version last is then the owner.
+pub fn decide_owner(source: &[RecordHeader], target: &[RecordHeader]) -> Option<KeyOwner> {
+    if last_arrival(target, source) > last_arrival(source, target) {
+        Some(KeyOwner::Target)
+    } else {
+        source.iter().any(is_live).then_some(KeyOwner::Source)
+    }
+}
+
+fn is_live(header: &RecordHeader) -> bool {
+    header.kind != RecordKind::Tombstone
+}
+
+/// Returns when `set` last received a live version that is not live in `other`.
+fn last_arrival(set: &[RecordHeader], other: &[RecordHeader]) -> Option<SequenceNumber> {
+    let identify = |header: &RecordHeader| (header.version, header.created_seq);
+    let other = other
+        .iter()
+        .map(|header| (identify(header), is_live(header)));
+    let is_live_in_other = BTreeMap::from_iter(other);
+    let arrival = |header: &RecordHeader| match is_live_in_other.get(&identify(header)) {
+        Some(true) => None,
+        // A copy keeps the `created_seq` that it had in the other set.
+        Some(false) => Some(header.seq),
+        // Completing an interrupted write raises its `seq`, even after the key has left.
+        None => Some(header.created_seq),
+    };
+    set.iter()
+        .filter(|header| is_live(header))
+        .filter_map(arrival)
+        .max()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::testing::{deleted, null, updated, versioned};
+
+    /// Asserts that `owner` is kept, whichever direction the relocation has.
+    fn assert_owns(owner: &[RecordHeader], other: &[RecordHeader]) {
+        assert_eq!(decide_owner(owner, other), Some(KeyOwner::Source));
+        assert_eq!(decide_owner(other, owner), Some(KeyOwner::Target));
+    }
+
+    #[test]
+    fn set_with_more_versions_owns_a_key_whose_move_was_interrupted() {
+        let [old, new] = [1, 2].map(|sequence| versioned(2, 2).at(sequence));
+        let copies = [updated(new, 3), updated(old, 4)];
+        assert_owns(&[new, old], &[]);
+        assert_owns(&[new, old], &copies[..1]);
+        assert_eq!(decide_owner(&[new, old], &copies), Some(KeyOwner::Source));
+        assert_owns(&copies, &[new, deleted(old, 5)]);
+        assert_owns(&copies, &[deleted(new, 6), deleted(old, 5)]);
+        assert_eq!(decide_owner(&[deleted(old, 5)], &[]), None);
+    }
+
+    #[test]
+    fn write_that_is_completed_after_a_move_does_not_take_the_key_back() {
+        let moved = null(2, 2).at(1);
+        let completed = updated(versioned(2, 2).at(2), 9);
+        let left = [completed, deleted(moved, 4)];
+        assert_owns(&[updated(moved, 3)], &left);
+        assert_owns(&[null(2, 2).at(5)], &left);
+    }
+}
