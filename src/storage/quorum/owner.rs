@@ -17,10 +17,12 @@ pub enum KeyOwner {
 ///
 /// Each argument has the newest record of every version in that set, including tombstones.
 ///
-/// An interrupted move leaves one set with a subset of the other's versions. If each set has a
-/// version that the other lacks, an interrupted write was completed in a set that the key had left.
-/// That can be either set, because a relocation can be reversed. The set that received such a
-/// version last is then the owner.
+/// An interrupted move leaves one set with a subset of the other's live versions, and the other set
+/// is the owner. The mover must ensure that no interrupted deletion can break this relation.
+///
+/// If each set has a live version that the other lacks, an interrupted write was completed in a set
+/// that the key had left. That can be either set, because a relocation can be reversed. The owner
+/// is the set in which such a version was most recently created, or into which it was moved.
 pub fn decide_owner(source: &[RecordHeader], target: &[RecordHeader]) -> Option<KeyOwner> {
     if last_arrival(target, source) > last_arrival(source, target) {
         Some(KeyOwner::Target)
@@ -36,21 +38,16 @@ fn is_live(header: &RecordHeader) -> bool {
 /// Returns when `set` last received a live version that is not live in `other`.
 fn last_arrival(set: &[RecordHeader], other: &[RecordHeader]) -> Option<SequenceNumber> {
     let identify = |header: &RecordHeader| (header.version, header.created_seq);
-    let other = other
-        .iter()
-        .map(|header| (identify(header), is_live(header)));
-    let is_live_in_other = BTreeMap::from_iter(other);
-    let arrival = |header: &RecordHeader| match is_live_in_other.get(&identify(header)) {
-        Some(true) => None,
-        // A copy keeps the `created_seq` that it had in the other set.
-        Some(false) => Some(header.seq),
-        // Completing an interrupted write raises its `seq`, even after the key has left.
+    let other = BTreeMap::from_iter(other.iter().map(|header| (identify(header), header)));
+    // Completing a record raises its `seq`, even after the key has left its set.
+    let arrival = |header: &RecordHeader| match other.get(&identify(header)) {
+        Some(same) if is_live(same) => None,
+        // A move writes the copy and the tombstone, but keeps `created_seq`.
+        Some(tombstone) => Some(header.seq.min(tombstone.seq)),
         None => Some(header.created_seq),
     };
-    set.iter()
-        .filter(|header| is_live(header))
-        .filter_map(arrival)
-        .max()
+    let live = set.iter().filter(|header| is_live(header));
+    live.filter_map(arrival).max()
 }
 
 #[cfg(test)]
@@ -83,5 +80,15 @@ mod tests {
         let left = [completed, deleted(moved, 4)];
         assert_owns(&[updated(moved, 3)], &left);
         assert_owns(&[null(2, 2).at(5)], &left);
+    }
+
+    #[test]
+    fn completed_write_does_not_count_as_a_copy_because_of_an_earlier_tombstone() {
+        // The write was undecidable when the other set was purged of possible copies.
+        let [interrupted, moved] = [1, 3].map(|sequence| versioned(2, 2).at(sequence));
+        assert_owns(
+            &[updated(moved, 4), deleted(interrupted, 2)],
+            &[deleted(moved, 5), updated(interrupted, 9)],
+        );
     }
 }

@@ -8,6 +8,7 @@
 pub(crate) mod versions;
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use drive::{InlineFrames, KeySpace, RecordKey, Scan, VersionSelector};
@@ -163,11 +164,12 @@ impl KeyRelocation {
             return Err(UNDECIDABLE);
         }
         if source_wins {
-            // All versions were copied, so an earlier leaseholder may have started to delete them.
-            if in_target.len() == in_source.len()
-                && !is_rule_disabled(ProtocolRule::RecommitBeforeCopyRollback)
-            {
-                source.recommit_versions(&in_source).await?;
+            // An earlier leaseholder may have started to delete the versions that it had copied.
+            if !is_rule_disabled(ProtocolRule::RecommitBeforeCopyRollback) {
+                let copies = BTreeSet::from_iter(in_target.iter().map(|header| header.version));
+                let mut at_risk = in_source.clone();
+                at_risk.retain(|header| copies.contains(&header.version));
+                source.recommit_versions(&at_risk).await?;
             }
             // Only an upload keeps the key in the source. An interrupted write must not appear in
             // the target and make that the owner.

@@ -128,13 +128,19 @@ impl KeyRelocation {
                 Some(copy) => copy,
                 None => self.stage_copy(header, false).await?,
             };
+            // If an unseen deletion were completed after a crash, the incomplete copy would have a
+            // version that the source lacks, and would become the owner.
+            if Some(header) != versions.last() && copy.lost.is_none() {
+                source.recommit_versions(&[*header]).await?;
+                target.advance_past(&source)?;
+            }
             match copy.lost.take() {
                 Some(lost) => releases.push(self.commit_lost(&target, copy, lost).await?),
                 None => self.commit_copy(&target, copy).await?,
             }
         }
         source.advance_past(&target)?;
-        // The barrier comes first: once the source is empty, the key has left it even after a crash.
+        // The barrier comes first, because a crash must not leave the source empty without it.
         source.write_barrier(source.max_created_seq()).await?;
         source.delete_versions(&versions).await?;
         self.source.counters.count_moved_key(&versions);

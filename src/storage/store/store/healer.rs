@@ -409,7 +409,8 @@ impl<'a> Healer<'a> {
         Box::pin(async move { drop(self.lock_unhealed_checkpoint().await) })
     }
 
-    /// Writes the list of unhealed keys to the local drives, unless one of them has stored it.
+    /// Writes the list of unhealed keys to the local drives if it has changed. If no drive stores
+    /// it, the next call tries again.
     pub fn save_unhealed(self) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let mut checkpoint = self.lock_unhealed_checkpoint().await;

@@ -422,6 +422,24 @@ async fn interrupted_write_does_not_replace_a_key_after_a_cancelled_change_of_wi
     run_case(Case::new(2, 1), &[old, relocating, reversed]).await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn interrupted_deletion_does_not_make_a_partial_copy_the_owner() {
+    for (writes, stages) in (1..10).flat_map(|writes| [(writes, 2), (writes, 3)]) {
+        let put = healthy(Operation::Put(Versioning::Enabled), Stop::Marked);
+        let old = vec![
+            put,
+            put,
+            healthy(Operation::DeleteVersion(0), Stop::During(1)),
+        ];
+        let relocate = step(
+            Operation::Relocate,
+            (0, Fault::Offline),
+            Stop::During(writes),
+        );
+        run_case(Case::new(2, 1), &[old, vec![relocate], vec![]][..stages]).await;
+    }
+}
+
 /// Returns steps that share a fault, so that a drive can miss several changes in a row.
 fn arb_outage() -> impl Strategy<Value = Vec<Step>> {
     let versioning = || sample::select(&[Versioning::Enabled, Versioning::Suspended]);
@@ -436,8 +454,9 @@ fn arb_outage() -> impl Strategy<Value = Vec<Step>> {
         1 => sample::select(&[Operation::Heal, Operation::Scan, Operation::List]),
     ];
     let stop = prop_oneof![
-        1 => (1..5_usize).prop_map(Stop::During),
-        4 => sample::select(&[Stop::Unmarked, Stop::Marked]),
+        2 => (1..5_usize).prop_map(Stop::During),
+        1 => (3..13_usize).prop_map(Stop::During),
+        5 => sample::select(&[Stop::Unmarked, Stop::Marked]),
     ];
     let fault = prop_oneof![12 => Just(Fault::Offline), 4 => Just(Fault::Stall), 1 => Just(Fault::Rebuilding)];
     let fault = option::weighted(0.95, (0..60_usize, fault));
