@@ -153,10 +153,12 @@ impl DriveSync {
 
     /// Returns whether a restart would turn a single node into a cluster node, or the reverse.
     async fn prepare_mode_change(&self) -> bool {
-        let is_single = self.topology.is_single_node();
+        // The handles change before the registry does, but the next start reads only the registry.
+        let registry = self.topology.registry();
+        let is_single = registry.present_nodes().count() < 2;
         if is_single == self.host.is_none()
             || self.cluster_state.voters().len() > 1
-            || !persist_registry(&self.topology, self.topology.registry()).await
+            || !persist_registry(&self.topology, registry).await
         {
             return false;
         }
