@@ -386,7 +386,7 @@ impl ClusterState {
     /// Commits a command and returns the epoch of its log entry.
     ///
     /// On success the change is durable and visible on this node and on every live node. The call
-    /// waits at most two seconds for a lagging node.
+    /// waits at most two seconds for a lagging node, and not for this node if the change removes it.
     ///
     /// The change may use the administrators' reserve. Use [`ClusterState::propose_as`] for a
     /// client.
@@ -410,13 +410,14 @@ impl ClusterState {
             let error = ProposeError::Unavailable(cause.to_owned());
             return Box::pin(std::future::ready(Err(error)));
         }
+        let removes_self = self.view().is_node_removed_by(self.node, &command);
         let command = Command::Limited {
             principal: principal.clone(),
             limits: self.limits(),
             command: Box::new(command.with_level()),
         };
         Box::pin(async move {
-            let result = self.propose_inner(command).await;
+            let result = self.propose_inner(command, removes_self).await;
             if let Err(ProposeError::Rejected(CommandError::Limit(exceeded))) = &result {
                 let limit = exceeded.limit.name();
                 let max = exceeded.max;
@@ -463,7 +464,11 @@ impl ClusterState {
         *self.limits.lock() = limits;
     }
 
-    async fn propose_inner(&self, command: Command) -> Result<Epoch, ProposeError> {
+    async fn propose_inner(
+        &self,
+        command: Command,
+        removes_self: bool,
+    ) -> Result<Epoch, ProposeError> {
         let unavailable = |text: &str| ProposeError::Unavailable(text.to_owned());
         command.check_len()?;
         // Rejecting the entry when it is applied would be too late: it stops older nodes.
@@ -479,7 +484,10 @@ impl ClusterState {
                 return applied.ok_or_else(|| unavailable("this node is not the Raft leader"));
             }
             let applied = self.write_with_retry(command).await?;
-            self.wait_applied(applied.index).await;
+            // The leader may stop replicating to a removed node before that has applied the entry.
+            if !removes_self {
+                self.wait_applied(applied.index).await;
+            }
             Ok(applied)
         };
         let result = timeout(self.scaled(PROPOSE_TIMEOUT), result).await;

@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use layout::{DriveEntry, DriveRole, Labels, LayoutError};
+use layout::{DriveEntry, DriveRole, Labels, LayoutChange, LayoutError};
 use serde::{Deserialize, Serialize};
 
+use crate::Command;
 use crate::handle::{ClusterState, NodeConfig};
 use crate::probe::probe_loop;
 use crate::state::State;
@@ -65,6 +66,20 @@ impl State {
         self.has_only(node, |number, role| {
             matches!(role, DriveRole::Draining | DriveRole::Removed)
                 || self.is_unadmitted(number, role)
+        })
+    }
+
+    /// Whether `command` would remove all remaining drives of a node, and so the node.
+    pub(crate) fn is_node_removed_by(&self, node: u64, command: &Command) -> bool {
+        let Command::ChangeDrives {
+            change: LayoutChange::Remove { drives, .. },
+            ..
+        } = command
+        else {
+            return false;
+        };
+        self.has_only(node, |number, role| {
+            role == DriveRole::Removed || drives.contains(&number)
         })
     }
 
@@ -138,10 +153,30 @@ impl ClusterState {
 
 #[cfg(test)]
 mod tests {
-    use layout::{Layout, LayoutChange};
+    use layout::Layout;
 
     use super::*;
-    use crate::Command;
+
+    #[test]
+    fn node_is_removed_with_its_last_drive() {
+        let mut layout = Layout::new(2, 1, [1, 1, 1, 2]);
+        layout.drives[0].role = DriveRole::Removed;
+        let state = State {
+            layout: layout.into(),
+            ..State::default()
+        };
+        let removes = |drives: &[u16]| {
+            let command = Command::ChangeDrives {
+                registry: RegistryUpdate::new(&state, String::new()),
+                change: LayoutChange::Remove {
+                    drives: drives.iter().copied().collect(),
+                    are_destroyed: false,
+                },
+            };
+            state.is_node_removed_by(1, &command)
+        };
+        assert!(removes(&[1, 2]) && !removes(&[1]) && !removes(&[3]));
+    }
 
     #[test]
     fn registry_and_layout_change_together_or_not_at_all() {
