@@ -386,7 +386,8 @@ impl ClusterState {
     /// Commits a command and returns the epoch of its log entry.
     ///
     /// On success the change is durable and visible on this node and on every live node. The call
-    /// waits at most two seconds for a lagging node, and not for this node if the change removes it.
+    /// waits at most two seconds for a lagging node. A change that removes this node may not be
+    /// visible on it.
     ///
     /// The change may use the administrators' reserve. Use [`ClusterState::propose_as`] for a
     /// client.

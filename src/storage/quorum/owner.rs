@@ -20,9 +20,10 @@ pub enum KeyOwner {
 /// An interrupted move leaves one set with a subset of the other's live versions, and the other set
 /// is the owner. The mover must ensure that no interrupted deletion can break this relation.
 ///
-/// If each set has a live version that the other lacks, an interrupted write was completed in a set
-/// that the key had left. That can be either set, because a relocation can be reversed. The owner
-/// is the set in which such a version was most recently created, or into which it was moved.
+/// Recovery can also complete an interrupted write in a set that the key has already left. Each set
+/// then has a live version that the other lacks, and the owner is the set that received such a
+/// version last, by a write or by a move. The direction of the relocation is no evidence, because
+/// it can be reversed.
 pub fn decide_owner(source: &[RecordHeader], target: &[RecordHeader]) -> Option<KeyOwner> {
     if last_arrival(target, source) > last_arrival(source, target) {
         Some(KeyOwner::Target)

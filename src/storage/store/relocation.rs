@@ -3,7 +3,7 @@
 //! Such a key has a source and a target set, and belongs to the source for as long as that has a
 //! live version. Before the leaseholder changes the key, it ensures that only one set has, or can
 //! ever reveal, any version. Moving the key is such a change: all versions are copied before any is
-//! deleted. After a crash, [`decide_owner`] tells which set is authoritative.
+//! deleted. After a crash, [`decide_owner`] selects the authoritative set.
 
 pub(crate) mod versions;
 
@@ -167,8 +167,8 @@ impl KeyRelocation {
             // An earlier leaseholder may have started to delete the versions that it had copied.
             if !is_rule_disabled(ProtocolRule::RecommitBeforeCopyRollback) {
                 let copies = BTreeSet::from_iter(in_target.iter().map(|header| header.version));
-                let mut at_risk = in_source.clone();
-                at_risk.retain(|header| copies.contains(&header.version));
+                let has_copy = |header: &RecordHeader| copies.contains(&header.version);
+                let at_risk = Vec::from_iter(in_source.iter().copied().filter(has_copy));
                 source.recommit_versions(&at_risk).await?;
             }
             // Only an upload keeps the key in the source. An interrupted write must not appear in

@@ -409,8 +409,9 @@ impl<'a> Healer<'a> {
         Box::pin(async move { drop(self.lock_unhealed_checkpoint().await) })
     }
 
-    /// Writes the list of unhealed keys to the local drives if it has changed. If no drive stores
-    /// it, the next call tries again.
+    /// Writes the list of unhealed keys to the local drives if it has changed.
+    ///
+    /// If the write fails on every drive, the next call retries it.
     pub fn save_unhealed(self) -> BoxFuture<'a, ()> {
         Box::pin(async move {
             let mut checkpoint = self.lock_unhealed_checkpoint().await;
@@ -419,9 +420,9 @@ impl<'a> Healer<'a> {
                 .iter()
                 .map(|namespace| (usize::from(namespace.id), &namespace.unhealed));
             let current = encode_checkpoint(&lists.collect::<Vec<_>>());
-            let store = self.store;
             if current != *checkpoint
-                && store
+                && self
+                    .store
                     .save_checkpoint(UNHEALED_CHECKPOINT, current.clone())
                     .await
             {

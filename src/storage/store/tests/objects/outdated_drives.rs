@@ -1,5 +1,7 @@
-//! Each change of one key is made by a new process, and can miss a drive or be interrupted. Drives
-//! therefore keep outdated records that were never marked as committed.
+//! Tests that outdated records on a drive never replace or restore an object version.
+//!
+//! Each step runs one operation in a new process, which can crash or miss a drive. This leaves
+//! records that are never marked as committed.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -41,7 +43,7 @@ enum Operation {
     Tag(usize),
     Heal,
     Scan,
-    /// Moves the key, if the width is changing.
+    /// Runs one relocation pass. Has no effect unless the width is changing.
     Relocate,
     Read,
     List,
@@ -50,10 +52,11 @@ enum Operation {
 /// When a process stops.
 #[derive(Debug, Clone, Copy)]
 enum Stop {
-    /// After this many drive writes.
+    /// Crashes after the given number of drive writes.
     During(usize),
-    /// After the response, but before drives mark the record as committed.
+    /// Stops after responding, but before drives mark the record as committed.
     Unmarked,
+    /// Stops after drives have marked the record as committed.
     Marked,
 }
 
