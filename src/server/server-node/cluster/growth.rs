@@ -30,7 +30,7 @@ pub(super) const NO_ADDRESS: &str = "this server was started with local paths; t
 /// Returns `config` as if its local paths were URLs of the first node, if that has gained peers.
 pub(super) fn with_registered_address(config: &Config, registry: &Registry) -> Config {
     let mut config = config.clone();
-    if config.nodes.is_empty() && registry.present_nodes().count() > 1 {
+    if config.nodes.is_empty() && registry.has_multiple_nodes() {
         config.nodes = registry.addresses(scheme(!matches!(config.tls, Tls::Plain)));
         config
             .nodes

@@ -155,7 +155,7 @@ impl DriveSync {
     async fn prepare_mode_change(&self) -> bool {
         // The handles change before the registry does, but the next start reads only the registry.
         let registry = self.topology.registry();
-        let is_single = registry.present_nodes().count() < 2;
+        let is_single = !registry.has_multiple_nodes();
         if is_single == self.host.is_none()
             || self.cluster_state.voters().len() > 1
             || !persist_registry(&self.topology, registry).await

@@ -198,6 +198,11 @@ impl Registry {
         nodes.map(|(node, address)| (*node, &**address))
     }
 
+    /// Returns whether the deployment has more than one node, not counting removed ones.
+    pub(crate) fn has_multiple_nodes(&self) -> bool {
+        self.present_nodes().count() > 1
+    }
+
     pub(crate) fn addresses(&self, scheme: Scheme) -> BTreeMap<NodeId, NodeAddress> {
         let parse =
             |(node, address)| Some((NodeId::new(node), NodeAddress::parse(scheme, address)?));

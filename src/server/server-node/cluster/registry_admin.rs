@@ -277,7 +277,7 @@ pub(super) fn read_registry(node: &LocalNode, state: &State) -> Result<Registry,
     {
         return Err(RegistryError::Busy("the nodes have not agreed on their drives yet; check that all are running, and repeat the command".to_owned()));
     }
-    if node.admin_client.is_some() != (registry.present_nodes().count() > 1) {
+    if node.admin_client.is_some() != registry.has_multiple_nodes() {
         return Err(RegistryError::Busy(
             "the server is restarting; repeat the command".to_owned(),
         ));

@@ -151,7 +151,7 @@ impl Registry {
             .copied()
             .filter(|node| next.drives_on(*node).next().is_none())
             .collect();
-        if next.present_nodes().count() < 2 && next.removed_nodes.contains(&SINGLE_NODE_ID) {
+        if !next.has_multiple_nodes() && next.removed_nodes.contains(&SINGLE_NODE_ID) {
             return Err(
                 "a cluster must keep at least two nodes, or its first one; add another one first"
                     .to_owned(),
