@@ -303,12 +303,11 @@ fn parse_file_op(call: &str) -> Option<(String, String)> {
 }
 
 /// Splits a path into the drive name and the path within the drive.
+///
+/// Uses the first match, because a shard directory such as `shards/d2` has the name of a drive.
 fn split_drive_path(path: &str) -> Option<(&str, &str)> {
-    (1..=DRIVES).find_map(|number| {
-        let (_, rest) = path.split_once(&format!("/d{number}/"))?;
-        let start = path.len() - rest.len();
-        Some((path.get(start - 3..start - 1)?, rest))
-    })
+    let starts = (1..=DRIVES).filter_map(|number| path.find(&format!("/d{number}/")));
+    path.get(starts.min()? + 1..)?.split_once('/')
 }
 
 /// Replaces the path components that vary between runs.
@@ -367,6 +366,15 @@ mod tests {
             summarize_puts(&sample_trace().join("\n")),
             Ok(GOLDEN.to_owned())
         );
+    }
+
+    #[test]
+    fn shard_directory_is_not_mistaken_for_a_drive() {
+        for prefix in 0..=u8::MAX {
+            let trace = sample_trace().join("\n");
+            let trace = trace.replace("c1", &format!("{prefix:02x}"));
+            assert_eq!(summarize_puts(&trace), Ok(GOLDEN.to_owned()), "{prefix:x}");
+        }
     }
 
     #[test]
