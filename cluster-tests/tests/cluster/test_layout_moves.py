@@ -2,6 +2,7 @@
 
 import shutil
 import time
+from collections import Counter
 
 import pytest
 
@@ -10,6 +11,7 @@ from harness.cluster.content import Content, new_load
 from harness.cluster.lab import Lab
 from harness.dataset import fill, verify
 from harness.events import Receiver
+from harness.files import shard_files
 
 
 def new_lab(nodes, drives, width, parity, **variables):
@@ -40,6 +42,33 @@ def test_only_drive_is_exchanged_under_load():
         node.arguments = [old, new]
         layout.wait_until_settled(node.start())
         content.check(node)
+
+
+def test_drive_restored_from_before_a_move_deletes_the_moved_data_again():
+    with Lab(1, 4) as lab:
+        [node] = lab.start().nodes
+        bucket, digests = fill(node, 40)
+        drive, copy = node.drives[0], node.home / "copy"
+        node.stop()
+        shutil.copytree(drive, copy)
+        layout.add_drives(node.start(), 4)
+        layout.apply(node)
+        layout.wait_until_settled(node)
+        node.stop()
+        restored = {drive / path.relative_to(copy) for path in shard_files(copy)}
+        shutil.rmtree(drive)
+        copy.rename(drive)
+        node.start()
+        lab.wait_healed()
+
+        def has_only_its_own_shards():
+            # Each shard file has its data ID in its name. A row has four positions.
+            owners = Counter(path.stem for path in shard_files(*node.drives))
+            return max(owners.values()) == 4
+
+        wait_until("the moved shards are deleted", has_only_its_own_shards, 60)
+        assert set() < restored & set(shard_files(drive)) < restored
+        verify(node, bucket, digests, "after the deletion")
 
 
 def test_more_drives_than_parity_die_one_after_another():

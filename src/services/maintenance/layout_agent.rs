@@ -75,6 +75,7 @@ enum DriveTask {
     Transfer(u16),
     Purge(u16),
     PurgeRetired(u16),
+    PurgeUnassigned(u16),
 }
 
 impl Agent {
@@ -221,6 +222,8 @@ impl Agent {
         {
             if !layout.is_settled() {
                 tasks.extend([DriveTask::Transfer(drive), DriveTask::Purge(drive)]);
+            } else if layout.plan_revision > 0 {
+                tasks.push(DriveTask::PurgeUnassigned(drive));
             }
             if layout.last_namespace > 0 {
                 tasks.push(DriveTask::PurgeRetired(drive));
@@ -234,6 +237,7 @@ impl Agent {
             DriveTask::Transfer(drive) => self.run_transfers(drive).await,
             DriveTask::Purge(drive) => drop(self.purge_released(drive).await),
             DriveTask::PurgeRetired(drive) => drop(self.purge_retired(drive).await),
+            DriveTask::PurgeUnassigned(drive) => drop(self.purge_unassigned(drive).await),
         }
         task
     }

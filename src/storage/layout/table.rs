@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use placement::{ConfiguredParity, StorageClasses};
 use quorum::DriveMask;
 use serde::{Deserialize, Serialize};
-use types::{Epoch, Slot};
+use types::{Epoch, Slot, SlotMask};
 
 use crate::change::Admission;
 use crate::width::Previous;
@@ -431,6 +431,14 @@ impl Layout {
             || self.previous.is_none()
                 && self.pending_moves() == 0
                 && self.rows.iter().all(|row| row.released.is_empty())
+    }
+
+    /// Returns the slots of which a drive must have no data, or `None` while the layout is
+    /// unconfirmed in `generation`, is not settled, or has never changed.
+    pub fn unassigned_slots(&self, drive: u16, generation: u16) -> Option<SlotMask> {
+        let is_final = self.plan_revision > 0 && self.is_confirmed(generation) && self.is_settled();
+        let unassigned = self.slots().filter(|(_, row)| !row.depends_on(drive));
+        is_final.then(|| unassigned.map(|(slot, _)| slot).collect())
     }
 
     /// Returns whether a source of an arrival may have shards that the new drive lacks, and may

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use placement::PlanError;
-use types::{Epoch, Geometry};
+use types::{Epoch, Geometry, Slot};
 
 use crate::{
     Admission, Context, DriveEntry, DriveFacts, DriveHealth, DriveRole, Edits, Facts, Labels,
@@ -254,6 +254,28 @@ fn source_is_released_only_after_the_target_has_stored_the_layout() {
     );
     deployment.report(3);
     assert_eq!(deployment.position(), (3, PositionState::Serving, vec![0]));
+}
+
+#[test]
+fn slot_is_unassigned_only_in_a_settled_and_confirmed_layout() {
+    let mut deployment = Deployment::with_move();
+    let is_unassigned = |deployment: &Deployment, generation| {
+        [0, 3].map(|drive| {
+            let slots = deployment.layout.unassigned_slots(drive, generation);
+            slots.map(|slots| slots.contains(Slot::new(0)))
+        })
+    };
+    for step in [Step::Copy, Step::Vacate, Step::FinishCopy] {
+        assert!(deployment.steps(&[step]));
+        assert_eq!(is_unassigned(&deployment, 0), [None, None]);
+    }
+    deployment.report(3);
+    assert_eq!(is_unassigned(&deployment, 0), [None, None]);
+    let slots = Vec::from_iter(deployment.view(0).releases(0));
+    let cleaned = LayoutChange::Cleaned { drive: 0, slots };
+    deployment.apply(cleaned).unwrap();
+    assert_eq!(is_unassigned(&deployment, 0), [Some(true), Some(false)]);
+    assert_eq!(is_unassigned(&deployment, 1), [None, None]);
 }
 
 #[test]

@@ -1,6 +1,7 @@
 //! Copies the positions of a local drive to their targets, and deletes them afterwards.
 
 use std::collections::BTreeMap;
+use std::future::pending;
 use std::time::Duration;
 
 use admin_types::jobs::JobKind;
@@ -227,6 +228,39 @@ impl Agent {
             {
                 return Some(());
             }
+        }
+    }
+
+    /// Deletes the slots that a drive does not hold, once after each admission. A drive that has lost
+    /// writes, or was restored from a copy, can again have slots that it had already deleted.
+    pub(super) async fn purge_unassigned(&self, drive: u16) -> Option<()> {
+        let (state, mover) = (self.cluster_state.view(), self.store.mover());
+        let admission = |state: &State| state.assignments.get(&drive).map(|one| one.admitted_epoch);
+        let slots = state.layout.unassigned_slots(drive, state.generation)?;
+        let epoch = admission(&state).filter(|_| mover.drive_status(drive) != Status::ReadOnly)?;
+        let purge = async move {
+            if mover.cleaned_admission(drive).await? < epoch {
+                self.purge(&state, drive, state.layout.namespace, slots)
+                    .await?;
+                mover.save_cleaned_admission(drive, epoch).await?;
+            }
+            drop(state);
+            pending().await
+        };
+        // The fence protects the slots that a new plan assigns. Ending early only avoids the error.
+        let outdated = async {
+            loop {
+                let state = self.cluster_state.view();
+                if !state.layout.is_settled() || admission(&state) != Some(epoch) {
+                    return Some(());
+                }
+                self.wait_for_change(&state).await;
+            }
+        };
+        tokio::select! {
+            biased;
+            result = outdated => result,
+            result = purge => result,
         }
     }
 

@@ -23,6 +23,9 @@ use crate::transfer::{Route, Transfer, TransferKind};
 const LAYOUT_KEY: Bytes = Bytes::from_static(b"store/layout");
 /// The key of the retired namespaces that a drive has deleted. The value has one byte for each.
 const PURGED_KEY: Bytes = Bytes::from_static(b"store/purged");
+/// The key of the admission under which a drive has deleted its unassigned slots. The value is the
+/// epoch, in 8 bytes, big-endian.
+const CLEANED_KEY: Bytes = Bytes::from_static(b"store/cleaned");
 /// How long a further drive may take to store or return the layout, once one has done so.
 const SAVE_TIMEOUT: Duration = Duration::from_millis(250);
 const LOAD_TIMEOUT: Duration = Duration::from_secs(2);
@@ -167,6 +170,25 @@ impl Mover {
         let write = MetaWrite {
             key: PURGED_KEY,
             value: Some(value.collect()),
+        };
+        Box::pin(async move { self.drives.get(drive).meta_write(vec![write]).await.ok() })
+    }
+
+    /// Returns the epoch of the last admission under which a local drive has deleted its unassigned
+    /// slots: 0 if it never has, and `None` if it is offline.
+    pub fn cleaned_admission(&self, drive: u16) -> BoxFuture<'_, Option<u64>> {
+        Box::pin(async move {
+            let found = self.drives.get(drive).meta_scan(CLEANED_KEY).await.ok()?;
+            let bytes = found.first().and_then(|(_, value)| value.first_chunk());
+            Some(bytes.copied().map_or(0, u64::from_be_bytes))
+        })
+    }
+
+    /// Stores the [`Self::cleaned_admission`] of a local drive. Returns `None` on failure.
+    pub fn save_cleaned_admission(&self, drive: u16, epoch: u64) -> BoxFuture<'_, Option<()>> {
+        let write = MetaWrite {
+            key: CLEANED_KEY,
+            value: Some(Bytes::copy_from_slice(&epoch.to_be_bytes())),
         };
         Box::pin(async move { self.drives.get(drive).meta_write(vec![write]).await.ok() })
     }
