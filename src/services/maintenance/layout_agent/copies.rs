@@ -98,7 +98,12 @@ impl Agent {
     }
 
     /// Ensures that a local drive has this revision or a later one.
+    ///
+    /// Fails if the cluster state is read-only, because its last entries may be uncommitted.
     pub(super) async fn save(&self, revision: u64) -> Option<()> {
+        if self.cluster_state.is_read_only() {
+            return None;
+        }
         let mut saved = self.saved_revision.lock().await;
         let saved = saved.as_mut()?;
         if *saved < revision {
