@@ -54,6 +54,9 @@ def test_drive_restored_from_before_a_move_deletes_the_moved_data_again():
         layout.add_drives(node.start(), 4)
         layout.apply(node)
         layout.wait_until_settled(node)
+        # The next change would give the drive other positions of those slots.
+        layout.admin_command(node, "jobs", "pause", "relocation")
+        layout.apply(node, "--drain", str(node.drives[-1]))
         node.stop()
         restored = {drive / path.relative_to(copy) for path in shard_files(copy)}
         shutil.rmtree(drive)
@@ -68,7 +71,9 @@ def test_drive_restored_from_before_a_move_deletes_the_moved_data_again():
 
         wait_until("the moved shards are deleted", has_only_its_own_shards, 60)
         assert set() < restored & set(shard_files(drive)) < restored
-        verify(node, bucket, digests, "after the deletion")
+        layout.admin_command(node, "jobs", "resume", "relocation")
+        layout.wait_until_settled(node)
+        verify(node, bucket, digests, "after the next change")
 
 
 def test_more_drives_than_parity_die_one_after_another():

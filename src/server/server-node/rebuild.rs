@@ -6,7 +6,7 @@ use std::time::Duration;
 use cluster_state::ClusterState;
 use drive::{Drive, LocalDrive};
 use futures_util::future::{BoxFuture, join_all};
-use maintenance::{MaintenanceStats, RebuildProgress};
+use maintenance::{MaintenanceStats, RebuildProgress, awaits_purge};
 use membership::NodeDriveStatus;
 use proto::admin::CheckShardFilesRequest;
 use server_telemetry::metrics::ScanProgress;
@@ -107,7 +107,9 @@ async fn activate_rebuilt(topology: &Topology, cluster_state: &ClusterState, sto
     readmit(topology, cluster_state, store).await;
     let is_rebuilt = |drive: &&Arc<LocalDrive>| {
         let entry = rebuild_target(drive, cluster_state);
-        entry.is_some_and(|entry| rebuilt.contains(&entry))
+        entry.is_some_and(|entry| {
+            rebuilt.contains(&entry) && !awaits_purge(&cluster_state.view(), store, entry.drive)
+        })
     };
     for drive in rebuilding_drives(topology).iter().filter(is_rebuilt) {
         activate(topology, cluster_state, drive).await;

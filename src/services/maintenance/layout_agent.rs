@@ -10,7 +10,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_state::{ClusterState, Command, ProposeError, State};
+use cluster_state::{ClusterState, Command, DriveAssignment, ProposeError, State};
 use drive::Status;
 use futures_util::StreamExt;
 use futures_util::future::{BoxFuture, join4};
@@ -58,6 +58,22 @@ pub fn run_layout_agent(
         )
         .await;
     })
+}
+
+/// Returns whether an admitted local drive has yet to delete the slots that it does not hold. It
+/// must not be activated until the agent has done so.
+///
+/// A drive that has lost writes, or was restored from a copy, can again have slots that it had
+/// deleted. A move to it would accept those records, although their shards are of another position.
+pub fn awaits_purge(state: &State, store: &Store, drive: u16) -> bool {
+    let is_due = |assigned: &DriveAssignment| {
+        !assigned.in_quorum && store.mover().purged_admission(drive) != assigned.admitted_epoch
+    };
+    state.assignments.get(&drive).is_some_and(is_due)
+        && !state
+            .layout
+            .unassigned_slots(drive, state.generation)
+            .is_empty()
 }
 
 struct Agent {
@@ -222,11 +238,12 @@ impl Agent {
         {
             if !layout.is_settled() {
                 tasks.extend([DriveTask::Transfer(drive), DriveTask::Purge(drive)]);
-            } else if layout.plan_revision > 0 {
-                tasks.push(DriveTask::PurgeUnassigned(drive));
             }
             if layout.last_namespace > 0 {
                 tasks.push(DriveTask::PurgeRetired(drive));
+            }
+            if awaits_purge(&state, &self.store, drive) {
+                tasks.push(DriveTask::PurgeUnassigned(drive));
             }
         }
         tasks

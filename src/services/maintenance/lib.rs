@@ -59,7 +59,7 @@ pub use buckets::{
 pub use config::{MaintenanceConfig, MaintenanceConfigWatch};
 pub use environment::{ClusterEnvironment, MajorityClock};
 pub use heal_job::{HealJob, KeyHealResult};
-pub use layout_agent::{load_layout, run_layout_agent};
+pub use layout_agent::{awaits_purge, load_layout, run_layout_agent};
 pub use lease_allocator::run_lease_allocator;
 pub use lease_renewal::renew_leases;
 pub use lifecycle_scan::run_lifecycle;

@@ -433,12 +433,28 @@ impl Layout {
                 && self.rows.iter().all(|row| row.released.is_empty())
     }
 
-    /// Returns the slots of which a drive must have no data, or `None` while the layout is
-    /// unconfirmed in `generation`, is not settled, or has never changed.
-    pub fn unassigned_slots(&self, drive: u16, generation: u16) -> Option<SlotMask> {
-        let is_final = self.plan_revision > 0 && self.is_confirmed(generation) && self.is_settled();
-        let unassigned = self.slots().filter(|(_, row)| !row.depends_on(drive));
-        is_final.then(|| unassigned.map(|(slot, _)| slot).collect())
+    /// Returns the slots that a drive may have held earlier and whose data on it is not needed, for
+    /// each namespace that has any. Empty unless the layout is confirmed in `generation`.
+    pub fn unassigned_slots(&self, drive: u16, generation: u16) -> Vec<(u16, SlotMask)> {
+        if self.plan_revision == 0 || !self.is_confirmed(generation) {
+            return Vec::new();
+        }
+        let is_unassigned = |row: &Row| {
+            let copy = row.transfer.and(row.moves.first());
+            !row.depends_on(drive) && copy.is_none_or(|next| next.target != drive)
+        };
+        let select = |rows: &[Row]| {
+            let slots = (0..).map(Slot::new).zip(rows);
+            slots
+                .filter_map(|(slot, row)| is_unassigned(row).then_some(slot))
+                .collect::<SlotMask>()
+        };
+        let previous = self.previous.iter();
+        let previous = previous.map(|previous| (previous.namespace, select(&previous.rows)));
+        previous
+            .chain([(self.namespace, select(&self.rows))])
+            .filter(|(_, slots)| !slots.is_empty())
+            .collect()
     }
 
     /// Returns whether a source of an arrival may have shards that the new drive lacks, and may

@@ -257,25 +257,23 @@ fn source_is_released_only_after_the_target_has_stored_the_layout() {
 }
 
 #[test]
-fn slot_is_unassigned_only_in_a_settled_and_confirmed_layout() {
+fn slot_is_unassigned_only_on_drives_whose_data_is_not_needed() {
     let mut deployment = Deployment::with_move();
-    let is_unassigned = |deployment: &Deployment, generation| {
+    // Of the source and the target.
+    let are_unassigned = |deployment: &Deployment, generation| {
         [0, 3].map(|drive| {
-            let slots = deployment.layout.unassigned_slots(drive, generation);
-            slots.map(|slots| slots.contains(Slot::new(0)))
+            let found = deployment.layout.unassigned_slots(drive, generation);
+            found.iter().any(|(_, slots)| slots.contains(Slot::new(0)))
         })
     };
+    assert_eq!(are_unassigned(&deployment, 0), [false, true]);
     for step in [Step::Copy, Step::Vacate, Step::FinishCopy] {
         assert!(deployment.steps(&[step]));
-        assert_eq!(is_unassigned(&deployment, 0), [None, None]);
+        assert_eq!(are_unassigned(&deployment, 0), [false, false], "{step:?}");
     }
     deployment.report(3);
-    assert_eq!(is_unassigned(&deployment, 0), [None, None]);
-    let slots = Vec::from_iter(deployment.view(0).releases(0));
-    let cleaned = LayoutChange::Cleaned { drive: 0, slots };
-    deployment.apply(cleaned).unwrap();
-    assert_eq!(is_unassigned(&deployment, 0), [Some(true), Some(false)]);
-    assert_eq!(is_unassigned(&deployment, 1), [None, None]);
+    assert_eq!(are_unassigned(&deployment, 0), [true, false]);
+    assert_eq!(are_unassigned(&deployment, 1), [false, false], "restored");
 }
 
 #[test]

@@ -1,7 +1,6 @@
 //! Copies the positions of a local drive to their targets, and deletes them afterwards.
 
 use std::collections::BTreeMap;
-use std::future::pending;
 use std::time::Duration;
 
 use admin_types::jobs::JobKind;
@@ -13,7 +12,7 @@ use support::Backoff;
 use tokio::time::{Instant, sleep};
 use types::{Epoch, Slot, SlotMask};
 
-use super::Agent;
+use super::{Agent, awaits_purge};
 use crate::runner::{self, Job, JobError, Progress};
 
 /// The most slots that a drive copies with one pass over its index, and vacates at once.
@@ -195,7 +194,8 @@ impl Agent {
         let (view, _) = self.view(&state)?;
         let slots = Some(Vec::from_iter(view.releases(drive))).filter(|slots| !slots.is_empty())?;
         let mask = slots.iter().map(|(slot, _)| Slot::new(*slot)).collect();
-        self.purge(&state, drive, state.layout.namespace, mask)
+        let namespace = state.layout.namespace;
+        self.purge(JobKind::Relocation, &state, drive, namespace, mask)
             .await?;
         self.propose(LayoutChange::Cleaned { drive, slots }).await
     }
@@ -212,8 +212,14 @@ impl Agent {
         let mut purged = mover.purged_namespaces(drive).await?;
         for namespace in state.layout.retired_namespaces() {
             if purged.insert(namespace) {
-                self.purge(&state, drive, namespace, SlotMask::all())
-                    .await?;
+                self.purge(
+                    JobKind::Relocation,
+                    &state,
+                    drive,
+                    namespace,
+                    SlotMask::all(),
+                )
+                .await?;
                 mover.save_purged_namespaces(drive, &purged).await?;
             }
         }
@@ -231,42 +237,28 @@ impl Agent {
         }
     }
 
-    /// Deletes the slots that a drive does not hold, once after each admission. A drive that has lost
-    /// writes, or was restored from a copy, can again have slots that it had already deleted.
+    /// Deletes the slots that an admitted drive does not hold. See [`awaits_purge`].
     pub(super) async fn purge_unassigned(&self, drive: u16) -> Option<()> {
         let (state, mover) = (self.cluster_state.view(), self.store.mover());
-        let admission = |state: &State| state.assignments.get(&drive).map(|one| one.admitted_epoch);
-        let slots = state.layout.unassigned_slots(drive, state.generation)?;
-        let epoch = admission(&state).filter(|_| mover.drive_status(drive) != Status::ReadOnly)?;
-        let purge = async move {
-            if mover.cleaned_admission(drive).await? < epoch {
-                self.purge(&state, drive, state.layout.namespace, slots)
-                    .await?;
-                mover.save_cleaned_admission(drive, epoch).await?;
-            }
-            drop(state);
-            pending().await
-        };
-        // The fence protects the slots that a new plan assigns. Ending early only avoids the error.
-        let outdated = async {
-            loop {
-                let state = self.cluster_state.view();
-                if !state.layout.is_settled() || admission(&state) != Some(epoch) {
-                    return Some(());
-                }
-                self.wait_for_change(&state).await;
-            }
-        };
-        tokio::select! {
-            biased;
-            result = outdated => result,
-            result = purge => result,
+        let is_writable = !matches!(
+            mover.drive_status(drive),
+            Status::Offline(_) | Status::ReadOnly
+        );
+        if !is_writable || !awaits_purge(&state, &self.store, drive) {
+            return None;
         }
+        for (namespace, slots) in state.layout.unassigned_slots(drive, state.generation) {
+            self.purge(JobKind::Heal, &state, drive, namespace, slots)
+                .await?;
+        }
+        mover.set_purged_admission(drive, state.admission_epoch(drive).as_u64());
+        Some(())
     }
 
     /// Deletes slots of a namespace from a drive. The confirmed layout in `state` must not need them.
     async fn purge(
         &self,
+        kind: JobKind,
         state: &State,
         drive: u16,
         namespace: u16,
@@ -282,10 +274,7 @@ impl Agent {
             .max(state.membership_epoch());
         let mover = self.store.mover();
         let mut purge = mover.purge(drive, namespace, slots, fence)?;
-        let Some(error) = self
-            .run_job(JobKind::Relocation, drive, Work::Purge(&mut purge))
-            .await
-        else {
+        let Some(error) = self.run_job(kind, drive, Work::Purge(&mut purge)).await else {
             return Some(());
         };
         tracing::warn!(

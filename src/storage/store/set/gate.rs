@@ -225,7 +225,8 @@ pub(crate) struct GatedDrive {
     drive: OnceLock<Arc<dyn Drive>>,
     gate: Arc<Gate>,
     pub(crate) changes: Mutex<ChangeLog>,
-
+    /// The epoch of the last admission under which this process has purged its unassigned slots.
+    pub(crate) purged_admission: AtomicU64,
     /// The highest log position that the drive has acknowledged.
     log_position: AtomicU64,
 }
@@ -238,7 +239,7 @@ impl GatedDrive {
             drive: OnceLock::new(),
             gate: Arc::clone(gate),
             changes: Mutex::default(),
-
+            purged_admission: AtomicU64::new(0),
             log_position: AtomicU64::new(0),
         }
     }

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -23,9 +24,6 @@ use crate::transfer::{Route, Transfer, TransferKind};
 const LAYOUT_KEY: Bytes = Bytes::from_static(b"store/layout");
 /// The key of the retired namespaces that a drive has deleted. The value has one byte for each.
 const PURGED_KEY: Bytes = Bytes::from_static(b"store/purged");
-/// The key of the admission under which a drive has deleted its unassigned slots. The value is the
-/// epoch, in 8 bytes, big-endian.
-const CLEANED_KEY: Bytes = Bytes::from_static(b"store/cleaned");
 /// How long a further drive may take to store or return the layout, once one has done so.
 const SAVE_TIMEOUT: Duration = Duration::from_millis(250);
 const LOAD_TIMEOUT: Duration = Duration::from_secs(2);
@@ -174,23 +172,17 @@ impl Mover {
         Box::pin(async move { self.drives.get(drive).meta_write(vec![write]).await.ok() })
     }
 
-    /// Returns the epoch of the last admission under which a local drive has deleted its unassigned
-    /// slots: 0 if it never has, and `None` if it is offline.
-    pub fn cleaned_admission(&self, drive: u16) -> BoxFuture<'_, Option<u64>> {
-        Box::pin(async move {
-            let found = self.drives.get(drive).meta_scan(CLEANED_KEY).await.ok()?;
-            let bytes = found.first().and_then(|(_, value)| value.first_chunk());
-            Some(bytes.copied().map_or(0, u64::from_be_bytes))
-        })
+    /// Returns the epoch of the last admission under which this process has deleted the unassigned
+    /// slots of a local drive, or 0.
+    pub fn purged_admission(&self, drive: u16) -> u64 {
+        let drive = self.drives.get(drive);
+        drive.purged_admission.load(Ordering::Acquire)
     }
 
-    /// Stores the [`Self::cleaned_admission`] of a local drive. Returns `None` on failure.
-    pub fn save_cleaned_admission(&self, drive: u16, epoch: u64) -> BoxFuture<'_, Option<()>> {
-        let write = MetaWrite {
-            key: CLEANED_KEY,
-            value: Some(Bytes::copy_from_slice(&epoch.to_be_bytes())),
-        };
-        Box::pin(async move { self.drives.get(drive).meta_write(vec![write]).await.ok() })
+    /// Sets the [`Self::purged_admission`] of a local drive.
+    pub fn set_purged_admission(&self, drive: u16, epoch: u64) {
+        let drive = self.drives.get(drive);
+        drive.purged_admission.store(epoch, Ordering::Release);
     }
 
     /// Returns this node's positions whose rebuild is complete, each with whether its slot has a

@@ -380,6 +380,7 @@ impl Services {
         };
         let assignment = assignment_of(&drive);
         if up_to_date.contains(&rebuilt)
+            && !maintenance::awaits_purge(&state, &self.store, number)
             && self
                 .cluster_state
                 .propose(Command::ActivateDrive { drive: assignment })
