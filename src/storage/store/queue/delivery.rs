@@ -83,16 +83,20 @@ impl DurableQueue {
         &self,
         ids: Vec<QueueEntryId>,
     ) -> (BTreeMap<QueueEntryId, Bytes>, BTreeSet<QueueEntryId>) {
-        // Entries are read together if their slots have the same rows.
+        // Entries are read together if their slots have the same rows. The request uses the
+        // membership index and the voters of the first one.
         let rows_of = |id: &QueueEntryId| -> Vec<_> {
             let rows = self
                 .namespaces_of(id)
                 .map(|namespace| (namespace.id, namespace.rows.row(id.change.slot)));
             rows.map(|(namespace, row)| {
+                let members = row.members.iter().enumerate();
+                let positions = members.map(|(at, member)| (member.number, row.state(at)));
                 (
                     namespace,
                     row.fence,
-                    Vec::from_iter(row.members.iter().map(|member| member.number)),
+                    row.membership,
+                    Vec::from_iter(positions),
                 )
             })
             .collect()

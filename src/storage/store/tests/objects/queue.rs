@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use drive::{Drive, Fault, Fence, MemoryDrive, QueueWrite};
 use futures_util::future::BoxFuture;
+use layout::{Admission, Layout};
 use parking_lot::Mutex;
 use store::{
     BacklogLimit, Cause, Change, CurrentVersion, DeliveryLimits, DeliveryOutcome, Error,
@@ -859,4 +860,56 @@ async fn purge_of_a_bucket_spares_others_and_needs_every_leaseholder() {
         purge().await,
         Err(Error::Unavailable(Cause::QueueNotLoaded))
     );
+}
+
+/// A consumer that accepts everything, in batches of two.
+#[derive(Default)]
+struct PairConsumer(AtomicUsize);
+
+impl QueueConsumer for PairConsumer {
+    fn limits(&self) -> DeliveryLimits {
+        DeliveryLimits {
+            batch_len: 2,
+            concurrency: 1,
+        }
+    }
+
+    fn deliver<'a>(&'a self, entries: &'a [QueuedEntry]) -> BoxFuture<'a, Vec<DeliveryOutcome>> {
+        self.0.fetch_add(entries.len(), Ordering::Relaxed);
+        Box::pin(std::future::ready(vec![
+            DeliveryOutcome::Delivered;
+            entries.len()
+        ]))
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn batch_is_read_from_rows_that_differ_only_in_their_membership_index() {
+    for vacated in ["a", "b"] {
+        let fixture = Fixture::new(1, 0);
+        let target = Target::new("a", false);
+        let process = start(&fixture, 1, &[&target]);
+        let mut layout = Layout::new(1, 0, vec![1]);
+        for name in ["a", "b"] {
+            put(&process, name, b"data").await;
+            layout.rows[slot_of(name).index()].fence = 2;
+        }
+        layout.rows[slot_of(vacated).index()].membership = 2;
+        drop(process);
+
+        let admission = Admission {
+            epoch: 0,
+            in_quorum: true,
+        };
+        let store = fixture.store_with(3, services(&[&target]));
+        store.apply_layout(&layout, &[admission], || {});
+        let process = run_queue(store, &[]);
+        quiesce().await;
+        let consumer = Arc::new(PairConsumer::default());
+        process
+            .queue()
+            .set_consumer(target.id, Some(Arc::clone(&consumer) as _));
+        sleep(Duration::from_secs(60)).await;
+        assert_eq!(consumer.0.load(Ordering::Relaxed), 2, "{vacated}");
+    }
 }
