@@ -182,9 +182,7 @@ impl KeyCopy {
                     self.set.object_name(&self.record_key),
                 ));
             }
-            Ok(Some(_)) | Err(drive::Error::Corrupt(_)) => {
-                (self.substitute_record(header).await?, None)
-            }
+            Ok(Some(_)) | Err(drive::Error::Corrupt(_)) => self.substitute_record(header).await?,
             Err(error) => return Err(error.into()),
         };
         let extents = match ObjectMetadata::decode(&record.metadata).map_err(Error::from) {
@@ -240,10 +238,21 @@ impl KeyCopy {
     }
 
     /// Returns another drive's copy of a record that is damaged on the source, or else its header.
-    async fn substitute_record(&self, header: &RecordHeader) -> Result<Arc<Record>, Error> {
+    ///
+    /// An earlier copy on the target is preferred, because it also has the inline shard and may be
+    /// the only intact one.
+    async fn substitute_record(
+        &self,
+        header: &RecordHeader,
+    ) -> Result<(Arc<Record>, Option<Bytes>), Error> {
+        if let Ok(Some(copy)) = self.read_record(self.target.as_ref(), header).await
+            && let Some(record) = copy.record.filter(|record| !record.metadata.is_empty())
+        {
+            return Ok((record, copy.inline));
+        }
         match fetch_record(&self.set, &self.record_key, self.fence.slot, header).await {
-            Err(Error::Damaged) => Ok(header_only(*header)),
-            record => record,
+            Err(Error::Damaged) => Ok((header_only(*header), None)),
+            record => Ok((record?, None)),
         }
     }
 

@@ -349,6 +349,26 @@ async fn damaged_frame_is_reconstructed_or_else_copied_as_it_is() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn intact_copy_is_kept_if_the_source_record_is_damaged_later() {
+    let mut cluster = Cluster::new(1, 0);
+    let mut transfer = cluster.copy(&["a"]).await;
+    // A write under the fence of a round is copied by this round and by the next.
+    let fence = cluster.step(Step::Copy);
+    put(&cluster.store, "a", b"data").await;
+    transfer.start_round(cluster.slots, fence).await;
+    while transfer.step().await {}
+    let (created_seq, seq, _) = record_id(&cluster.store, "a").await;
+    let record_key = crate::fixture::record_key("a");
+    assert!(
+        cluster
+            .source()
+            .corrupt_log_record(&record_key, created_seq, seq)
+    );
+    cluster.switch(transfer).await;
+    assert_eq!(get(&cluster.store, "a").await.unwrap(), b"data");
+}
+
+#[tokio::test(start_paused = true)]
 async fn unreadable_index_or_failing_target_drops_the_slot() {
     for fault in [None, Some(Fault::Full), Some(Fault::Offline)] {
         let mut cluster = Cluster::new(1, 1);
