@@ -136,7 +136,7 @@ impl<'a> SetUploads<'a> {
         // A drive that was given up must not keep the upload, and so its slot, in the previous rows.
         // Cleanup needs all drives, so the parts remain in case that drive hides a completion.
         let wait_for = if self.set.has_given_up(upload_loc.upload.slot) {
-            WaitFor::OnlineWithTimeout
+            WaitFor::Online
         } else {
             WaitFor::All
         };

@@ -84,7 +84,9 @@ pub(crate) enum WaitFor {
     All,
     /// All drives, within a short timeout. For callers that have a fallback.
     AllWithTimeout,
-    /// All online drives and at least a read quorum, within the same timeout.
+    /// All online drives, and at least a read quorum.
+    Online,
+    /// The same drives, within the short timeout.
     OnlineWithTimeout,
 }
 
@@ -99,7 +101,7 @@ impl WaitFor {
         match self {
             Self::Quorum => set.standard.read_quorum(),
             Self::All | Self::AllWithTimeout => set.len(),
-            Self::OnlineWithTimeout => {
+            Self::Online | Self::OnlineWithTimeout => {
                 (set.len() - set.offline_count()).max(set.standard.read_quorum())
             }
         }
@@ -111,7 +113,7 @@ impl WaitFor {
         set: &ErasureSet,
         query: impl Future<Output = Result<T, Error>>,
     ) -> Result<T, Error> {
-        if matches!(self, Self::Quorum | Self::All) {
+        if matches!(self, Self::Quorum | Self::All | Self::Online) {
             return query.await;
         }
         let is_slow = (0..set.len()).any(|drive_index| set.stragglers().is_slow(drive_index));

@@ -1,6 +1,7 @@
 //! Two namespaces on overlapping drives, and nodes that disagree on the stage of a change of width.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use drive::{Fault, MemoryDrive};
 use layout::{
@@ -16,6 +17,7 @@ use crate::fixture::{
     list_request, put, put_params, quiesce, read_range, try_put, with_transport,
 };
 use crate::heal_scan::run_scan;
+use crate::lease_change::HookedDrive;
 use crate::network::Network;
 use crate::relocation::relocate_all;
 use crate::uploads::{abort, complete_params, create, part, parts};
@@ -335,7 +337,13 @@ async fn download_continues_after_its_key_has_relocated() {
 #[tokio::test(start_paused = true)]
 async fn half_completed_upload_can_be_aborted_without_a_drive_that_was_given_up() {
     let widths = TwoWidths::new();
-    let store = widths.store(1, Stage::Old);
+    // A slow drive must only delay the abort.
+    let mut config = widths.config(Stage::Old);
+    let delay = Duration::from_millis(600);
+    let slow = HookedDrive::with_read_delay(&widths.old.drives[1], delay);
+    config.drives[1] = Arc::new(slow);
+    let store = config.start(StoreServices::fixture());
+    grant(&store, 1);
     put(&store, "k", b"v").await;
     let upload = create(&store, "k").await.unwrap();
     let parts = vec![part(&store, "k", upload, 1, b"part").await];
