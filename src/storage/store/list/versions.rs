@@ -1,5 +1,6 @@
 //! `ListObjectVersions`: lists all versions and delete markers.
 
+use std::cmp::Reverse;
 use std::sync::Arc;
 
 use drive::VersionSelector;
@@ -83,8 +84,15 @@ impl ListView for AllVersionsView {
     }
 
     fn merge(mut one: Vec<RecordHeader>, other: Vec<RecordHeader>) -> Vec<RecordHeader> {
+        let longest = one.len().max(other.len());
         one.extend(other);
-        merge_versions(one)
+        let mut merged = merge_versions(one);
+        // If each read has a version that the other lacks, they may never have existed together. The
+        // late flags then do not order them.
+        if merged.len() > longest && merged.iter().any(|header| header.foreign.is_some()) {
+            merged.sort_by_key(|header| Reverse((header.precise_modified(), header.version)));
+        }
+        merged
     }
 }
 
@@ -187,7 +195,8 @@ impl ListedVersion {
 #[cfg(test)]
 mod tests {
     use types::{
-        DataId, DataLocation, Epoch, Etag, Geometry, SequenceNumber, StorageClass, Timestamp,
+        DataId, DataLocation, Epoch, Etag, Foreign, ForeignOrigin, Geometry, SequenceNumber,
+        StorageClass, Timestamp,
     };
 
     use super::*;
@@ -240,6 +249,22 @@ mod tests {
             0,
             "repeats all versions"
         );
+    }
+
+    #[test]
+    fn merge_orders_foreign_versions_that_never_existed_together() {
+        let foreign = |sequence, millis| RecordHeader {
+            modified: Timestamp::from_millis(millis),
+            foreign: Some(Foreign {
+                origin: ForeignOrigin::Replica,
+                nanos: 0,
+                is_late: false,
+            }),
+            ..version(sequence, false)
+        };
+        let [oldest, deleted, imported] = [foreign(1, 10), foreign(2, 30), foreign(3, 20)];
+        let merged = AllVersionsView::merge(vec![deleted, oldest], vec![imported, oldest]);
+        assert_eq!(merged, [deleted, imported, oldest]);
     }
 
     #[test]
