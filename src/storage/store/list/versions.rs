@@ -1,6 +1,7 @@
 //! `ListObjectVersions`: lists all versions and delete markers.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use drive::VersionSelector;
@@ -84,16 +85,26 @@ impl ListView for AllVersionsView {
     }
 
     fn merge(mut one: Vec<RecordHeader>, other: Vec<RecordHeader>) -> Vec<RecordHeader> {
-        let longest = one.len().max(other.len());
+        if contains_all(&one, &other) {
+            return one;
+        } else if contains_all(&other, &one) {
+            return other;
+        }
         one.extend(other);
         let mut merged = merge_versions(one);
-        // If each read has a version that the other lacks, they may never have existed together. The
-        // late flags then do not order them.
-        if merged.len() > longest && merged.iter().any(|header| header.foreign.is_some()) {
+        // Some of these versions may never have existed together, so the late flags do not order them.
+        if merged.iter().any(|header| header.foreign.is_some()) {
             merged.sort_by_key(|header| Reverse((header.precise_modified(), header.version)));
         }
         merged
     }
+}
+
+/// Returns whether `versions` has every version of `part`.
+fn contains_all(versions: &[RecordHeader], part: &[RecordHeader]) -> bool {
+    let id = |header: &RecordHeader| (header.created_seq, header.version);
+    let ids = BTreeSet::from_iter(versions.iter().map(id));
+    part.iter().all(|header| ids.contains(&id(header)))
 }
 
 /// Returns the index of the first version after `marker`.
@@ -265,6 +276,8 @@ mod tests {
         let [oldest, deleted, imported] = [foreign(1, 10), foreign(2, 30), foreign(3, 20)];
         let merged = AllVersionsView::merge(vec![deleted, oldest], vec![imported, oldest]);
         assert_eq!(merged, [deleted, imported, oldest]);
+        let again = AllVersionsView::merge(vec![imported, oldest], merged.clone());
+        assert_eq!(again, merged);
     }
 
     #[test]
