@@ -92,7 +92,7 @@ impl ListView for AllVersionsView {
         }
         one.extend(other);
         let mut merged = merge_versions(one);
-        // Some of these versions may never have existed together, so the late flags do not order them.
+        // The late flags do not order versions that never existed together.
         if merged.iter().any(|header| header.foreign.is_some()) {
             merged.sort_by_key(|header| Reverse((header.precise_modified(), header.version)));
         }
