@@ -22,7 +22,9 @@ def add_nodes(lab, count, *flags):
     first, added = lab.nodes[0], [lab.new_node(1) for _ in range(count)]
     layout.run(first, "add", *flags, *(node.urls()[0] for node in added))
     lab.start(*added)
-    layout.wait_until_online(first)
+    # The status of drives reaches each node separately, by gossip.
+    for node in (first, *added):
+        layout.wait_until_online(node)
     return added
 
 
