@@ -77,7 +77,8 @@ impl RecordHeader {
         self.rank() > other.rank()
     }
 
-    fn rank(&self) -> (NanoTimestamp, VersionId) {
+    /// Returns the sort key of [`Self::outranks`]: the modification time, then the version ID.
+    pub fn rank(&self) -> (NanoTimestamp, VersionId) {
         (self.precise_modified(), self.version)
     }
 }

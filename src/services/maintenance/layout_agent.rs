@@ -60,11 +60,10 @@ pub fn run_layout_agent(
     })
 }
 
-/// Returns whether an admitted local drive has yet to delete the slots that it does not hold. It
-/// must not be activated until the agent has done so.
+/// Returns whether a local drive must purge its unassigned slots before it is activated.
 ///
-/// A drive that has lost writes, or was restored from a copy, can again have slots that it had
-/// deleted. A move to it would accept those records, although their shards are of another position.
+/// Lost writes or a restore from a snapshot can undo an earlier purge. A later move to the drive
+/// would reuse the stale records, whose shards may belong to a different position.
 pub fn awaits_purge(state: &State, store: &Store, drive: u16) -> bool {
     let is_due = |assigned: &DriveAssignment| {
         !assigned.in_quorum && store.mover().purged_admission(drive) != assigned.admitted_epoch

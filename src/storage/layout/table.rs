@@ -433,8 +433,11 @@ impl Layout {
                 && self.rows.iter().all(|row| row.released.is_empty())
     }
 
-    /// Returns the slots that a drive may have held earlier and whose data on it is not needed, for
-    /// each namespace that has any. Empty unless the layout is confirmed in `generation`.
+    /// Returns the slots that a drive can safely delete, grouped by namespace.
+    ///
+    /// A slot qualifies if its row does not depend on the drive and no copy to the drive is in
+    /// progress. The result is empty if the layout has never changed, or is not confirmed in
+    /// `generation`.
     pub fn unassigned_slots(&self, drive: u16, generation: u16) -> Vec<(u16, SlotMask)> {
         if self.plan_revision == 0 || !self.is_confirmed(generation) {
             return Vec::new();

@@ -94,7 +94,7 @@ impl ListView for AllVersionsView {
         let mut merged = merge_versions(one);
         // The late flags do not order versions that never existed together.
         if merged.iter().any(|header| header.foreign.is_some()) {
-            merged.sort_by_key(|header| Reverse((header.precise_modified(), header.version)));
+            merged.sort_by_key(|header| Reverse(header.rank()));
         }
         merged
     }

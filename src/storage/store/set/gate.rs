@@ -225,7 +225,7 @@ pub(crate) struct GatedDrive {
     drive: OnceLock<Arc<dyn Drive>>,
     gate: Arc<Gate>,
     pub(crate) changes: Mutex<ChangeLog>,
-    /// The epoch of the last admission under which this process has purged its unassigned slots.
+    /// See [`Mover::purged_admission`](crate::Mover::purged_admission).
     pub(crate) purged_admission: AtomicU64,
     /// The highest log position that the drive has acknowledged.
     log_position: AtomicU64,

@@ -172,8 +172,9 @@ impl Mover {
         Box::pin(async move { self.drives.get(drive).meta_write(vec![write]).await.ok() })
     }
 
-    /// Returns the epoch of the last admission under which this process has deleted the unassigned
-    /// slots of a local drive, or 0.
+    /// Returns the admission epoch at which a local drive last purged its unassigned slots.
+    ///
+    /// The value is not persisted. It is 0 until this process completes a purge.
     pub fn purged_admission(&self, drive: u16) -> u64 {
         let drive = self.drives.get(drive);
         drive.purged_admission.load(Ordering::Acquire)
