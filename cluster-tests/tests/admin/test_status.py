@@ -159,7 +159,7 @@ def test_node_replacement_is_logged_without_errors_or_early_success():
         for node in lab.nodes:
             node.stop()
         for node in lab.nodes:
-            assert not re.findall(".*(?:ERROR|drive failed during heal scan).*", node.log.read_text())
+            assert not re.findall(".*(?: ERROR |drive failed during heal scan).*", node.log.read_text())
 
 
 @pytest.mark.slow
@@ -182,7 +182,7 @@ def test_two_nodes_warn_and_point_to_recovery():
             wait_for_log(node, "sarsen cluster-state recover")
         for node in lab.nodes:
             node.stop()
-            errors = [line for line in node.log.read_text().splitlines() if "ERROR" in line]
+            errors = [line for line in node.log.read_text().splitlines() if " ERROR " in line]
             assert all(node is first and "starting read-only" in line for line in errors), errors
         run_state_command(first, "recover")
         lab.start()

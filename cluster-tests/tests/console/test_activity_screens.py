@@ -7,7 +7,7 @@ import zipfile
 import pytest
 from playwright.sync_api import expect
 
-from harness import USER, wait_until
+from harness import KIB, USER, wait_until
 from harness.admin_api import admin_request
 from harness.jobs import Job, create_items
 from harness.tenants import Tenant
@@ -88,14 +88,15 @@ def test_a_busy_user_is_limited_from_the_ranking(server, console):
 
 def test_a_background_job_is_watched_throttled_and_paused(server, console):
     bucket = server.bucket()
-    create_items(server.client().put_object, bucket)
+    # A release build checks the records alone so fast that the job ends before the screen shows it.
+    create_items(server.client().put_object, bucket, Body=bytes(512 * KIB))
     console.goto("/activity/background")
     console.click("Change the speed of manual-heal")
-    console.page.get_by_label("Percent of the time").fill("2")
+    console.page.get_by_label("Percent of the time").fill("1")
     console.click("Save speed")
     row = console.row("manual-heal")
-    expect(row).to_contain_text("2%")
-    admin_request(server, "POST", f"heal/{bucket}", b'{"recursive": true}')
+    expect(row).to_contain_text("1%")
+    admin_request(server, "POST", f"heal/{bucket}", b'{"recursive": true, "scanMode": 2}')
     expect(row).to_contain_text("Running")
     console.audit("background-jobs")
     console.click("Pause manual-heal")
