@@ -1,4 +1,4 @@
-"""The demo of `scripts/run`, and the dependency policy."""
+"""The demo of `scripts/run`, the dependency policy, and the fuzz dictionaries."""
 
 import glob
 import json
@@ -7,6 +7,7 @@ import pathlib
 import re
 import shutil
 import subprocess
+import sys
 import tempfile
 import tomllib
 
@@ -103,3 +104,12 @@ def test_dependencies_comply_with_deny_toml():
             True,
             f"source of {name}, {package['source']}, is allowed",
         )
+
+
+def test_keyword_sources_of_every_fuzz_target_exist(tmp_path):
+    """Otherwise a moved source file stops its target, which only a soak run would show."""
+    fuzz = ROOT / "cluster-tests/fuzz"
+    seeds = [path for path in fuzz.glob("seeds/*.txt") if "# Keywords:" in path.read_text()]
+    assert seeds
+    for path in seeds:
+        subprocess.run([sys.executable, fuzz / "corpus.py", "dictionary", path, tmp_path / "out"], cwd=ROOT, check=True)
