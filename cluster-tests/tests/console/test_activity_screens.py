@@ -88,7 +88,7 @@ def test_a_busy_user_is_limited_from_the_ranking(server, console):
 
 def test_a_background_job_is_watched_throttled_and_paused(server, console):
     bucket = server.bucket()
-    # A release build checks the records alone so fast that the job ends before the screen shows it.
+    # The job must outlast the checks below. A release build heals empty objects in about a second.
     create_items(server.client().put_object, bucket, Body=bytes(512 * KIB))
     console.goto("/activity/background")
     console.click("Change the speed of manual-heal")

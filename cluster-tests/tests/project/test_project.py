@@ -107,7 +107,7 @@ def test_dependencies_comply_with_deny_toml():
 
 
 def test_keyword_sources_of_every_fuzz_target_exist(tmp_path):
-    """Otherwise a moved source file stops its target, which only a soak run would show."""
+    """A target cannot start if a `# Keywords:` pattern matches no file, and CI does not run the fuzzer."""
     fuzz = ROOT / "cluster-tests/fuzz"
     seeds = [path for path in fuzz.glob("seeds/*.txt") if "# Keywords:" in path.read_text()]
     assert seeds
