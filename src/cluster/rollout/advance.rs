@@ -18,7 +18,8 @@ impl RolloutState {
             rollout.advance_staging(observation, next.revision);
         } else {
             rollout.detect_reverted_nodes(observation);
-            match before.turn() {
+            rollout.withdraw_waiting_turn(next.revision);
+            match rollout.turn() {
                 Some((id, node)) => {
                     rollout.advance_turn(id, node.clone(), observation, next.revision)
                 }
@@ -118,6 +119,15 @@ impl Rollout {
         }
     }
 
+    /// Withdraws a turn that waits for an image, unless the rollout is running.
+    pub(crate) fn withdraw_waiting_turn(&mut self, revision: u64) {
+        for node in self.nodes.values_mut() {
+            if node.phase == Phase::WaitingForImage && self.status != Status::Running {
+                node.enter(Phase::Staged, revision);
+            }
+        }
+    }
+
     fn begin_turn(&mut self, observation: &Observation, revision: u64) {
         if let Some(node) = self
             .unavailable_node(observation)
@@ -191,9 +201,6 @@ impl Rollout {
         node: &Participant,
         observation: &Observation,
     ) -> Option<Result<Phase, String>> {
-        if node.phase == Phase::WaitingForImage && self.status != Status::Running {
-            return Some(Ok(Phase::Staged));
-        }
         let report = observation
             .report(id)
             .filter(|report| !report.is_stopping)?;

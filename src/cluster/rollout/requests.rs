@@ -241,6 +241,10 @@ impl RolloutState {
                 rollout.resume(force, observation, next.revision)
             }
         }
+        // The operator's next request may arrive before the leader advances the rollout.
+        if let Some(rollout) = &mut next.current {
+            rollout.withdraw_waiting_turn(next.revision);
+        }
         Ok(next)
     }
 

@@ -420,3 +420,17 @@ fn node_with_a_waiting_caller_does_not_go_first() {
     assert_eq!(rollout.next_node(Some(2)), Some(0));
     assert!(rollout.has_changed_a_node());
 }
+
+#[test]
+fn cancel_or_pause_ends_the_wait_for_an_image_without_the_leader() {
+    for control in [Control::Cancel, Control::Pause] {
+        let mut model = Model::new(Build::Good, true);
+        (0..NODES).for_each(|id| model.work(id));
+        (0..2).for_each(|_| model.apply(Event::Tick(false)));
+        let (id, node) = model.rollout().turn().unwrap();
+        assert_eq!(node.phase, Phase::WaitingForImage);
+        model.apply(Event::Request(control));
+        assert_eq!(model.state.check_idle(true), Ok(()), "{control:?}");
+        assert_eq!(model.rollout().next_node(Some(model.leader)), Some(id));
+    }
+}
