@@ -84,7 +84,11 @@ scale() { echo $((($1 + divisor - 1) / divisor)); } # COUNT
 shard() { pytest -n "$workers" --shard "$part/$((parts * divisor))" "$@"; }
 repeat() { pytest -s tests/cluster -k "$1" --rounds "$(scale "$2")" "${@:3}"; } # NAME ROUNDS
 release_test() { run_cargo_test --release -p dev-features -p "$@"; }
-sim_test() { run_cargo_test --profile sim -p dev-features -p maintenance --test sim -- --nocapture "$@"; }
+# A release build, with the invariant checks of the dev profile.
+sim_test() {
+    release_test maintenance --config=profile.release.package.{cluster-state,store,erasure}.debug-assertions=true \
+        --test sim -- --nocapture "$@"
+}
 simulate() { # SEEDS TEST
     SARSEN_SIM_FROM=$(($(date +%s) << 24)) SARSEN_SIM_RUNS=$(scale "$1") sim_test "$2"
 }
