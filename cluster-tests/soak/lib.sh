@@ -110,8 +110,8 @@ test_clients() {
 check_nonces() {
     local build=$target/soak/recorder
     local record=$build/nonces.txt
-    use_server release
     scripts/console
+    use_server release
     NONCE_RECORD=$record cargo build --release -p server -p cluster-tests \
         --features crypto/recorder --target-dir "$build"
     export SARSEN_BINARY=$build/release/sarsen
