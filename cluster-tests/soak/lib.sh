@@ -112,7 +112,8 @@ check_nonces() {
     local record=$build/nonces.txt
     scripts/console
     use_server release
-    NONCE_RECORD=$record cargo build --release -p server -p cluster-tests \
+    # Cargo applies the feature only to a selected package or to its direct dependencies.
+    NONCE_RECORD=$record cargo build --release -p server -p cluster-tests -p crypto \
         --features crypto/recorder --target-dir "$build"
     export SARSEN_BINARY=$build/release/sarsen
     : > "$record"
