@@ -17,6 +17,7 @@ import time
 
 from bench.report import BenchError, progress
 from harness import BINARY, KIB, MIB, PASSWORD, USER, free_ports, sign
+from harness.processes import cpu_seconds
 
 BUCKET = "bench"
 START_SECONDS = 120
@@ -38,11 +39,6 @@ def require_success(result):
     if result["errors"]:
         raise BenchError(f"{result['op']} requests failed: {result['failures']}")
     return result
-
-
-def cpu_seconds(process):
-    # The value that clock_getcpuclockid(3) returns on Linux. /proc has a resolution of only 10 ms.
-    return time.clock_gettime(~process.pid << 3 | 2)
 
 
 def settle(deployments, seconds):

@@ -3,9 +3,10 @@
 import statistics
 import time
 
-from bench.deployment import Deployment, alternate, cpu_seconds, disk_mib, settle
+from bench.deployment import Deployment, alternate, disk_mib, settle
 from bench.report import number, paired_ratios, progress, spread
 from harness import KIB, MIB
+from harness.processes import cpu_seconds
 
 # The store that counts as empty needs something to read, and more than one page to list.
 REFERENCE_OBJECTS = 1200

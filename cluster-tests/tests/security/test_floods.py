@@ -2,7 +2,6 @@
 
 import contextlib
 import http.client
-import os
 import pathlib
 import re
 import time
@@ -13,6 +12,7 @@ import pytest
 from harness import KIB, SECRET, Server, assert_equal, body, sign
 from harness.floods import FORM_HEAD, TAGGING_HEAD, bulk_delete, flood, public_bucket
 from harness.iam import admin, new_service_account, new_user, policy, statement
+from harness.processes import cpu_seconds
 from harness.raw_http import request_head
 
 pytestmark = [pytest.mark.timing, pytest.mark.release]
@@ -71,11 +71,6 @@ def sample_gets(server, path, headers):
     return len(seconds), len(seconds) - succeeded, max(seconds)
 
 
-def cpu_seconds(process):
-    fields = (process / "stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-
-
 @pytest.mark.parametrize("name", FLOODS)
 def test_node_stays_usable_under_a_flood(name):
     with Server() as server:
@@ -87,12 +82,12 @@ def test_node_stays_usable_under_a_flood(name):
         # Resets the peak once the memory of the setup's key derivations has been returned.
         time.sleep(3)
         (process / "clear_refs").write_text("5")
-        cpu_before = cpu_seconds(process)
+        cpu_before = cpu_seconds(server.process)
         with flood(server, seconds=SECONDS, **attack) as opened, ThreadPoolExecutor() as pool:
             probing = pool.submit(sample_gets, server, "/minio/health/live", {})
             gets, failed_gets, slowest_get = sample_gets(server, path, signed)
             probes, failed_probes, slowest_probe = probing.result()
-        cpu = cpu_seconds(process) - cpu_before
+        cpu = cpu_seconds(server.process) - cpu_before
         peak = int(re.search(r"VmHWM:\s+(\d+)", (process / "status").read_text())[1]) // KIB
     print(
         f"\n{name}: {opened.value} connections; {failed_gets} of {gets} GETs failed, slowest {slowest_get:.2f} s;"

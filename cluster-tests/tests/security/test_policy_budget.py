@@ -1,11 +1,10 @@
 """Policy evaluation has a work bound per request, and denies when it is reached."""
 
 import json
-import os
-import pathlib
 
 from harness import SECRET, Server, assert_equal
 from harness.iam import admin, new_policy, new_service_account, new_user, policy, statement
+from harness.processes import cpu_seconds
 
 REFERER = {"referer": "a" * 4096}
 # Matches no run of "a", but nearly does at every position.
@@ -17,11 +16,6 @@ def on_referer(effect, operator, patterns, *resources, **kwargs):
     return statement(effect, ["s3:*"], *resources, Condition={operator: {"aws:Referer": patterns}}, **kwargs)
 
 
-def cpu_seconds(server):
-    fields = pathlib.Path(f"/proc/{server.process.pid}/stat").read_text().rpartition(")")[2].split()
-    return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
-
-
 def test_long_runs_of_question_marks_are_cheap_to_match():
     with Server(drives=1) as server:
         for _ in range(20):
@@ -29,10 +23,10 @@ def test_long_runs_of_question_marks_are_cheap_to_match():
         patterns = ["*" + "?" * 1900 + letter for letter in "bc"]
         owner = admin(server, new_user(server, "readonly")[0], SECRET)
         key, secret = new_service_account(owner, policy=policy(on_referer("Allow", "StringLike", patterns, "*")))
-        before = cpu_seconds(server)
+        before = cpu_seconds(server.process)
         status, _, text = server.signed_request("GET", "/", headers=REFERER, user=key, secret=secret)
         assert_equal((status, OVER_BUDGET in text), (403, False), text)
-        used = cpu_seconds(server) - before
+        used = cpu_seconds(server.process) - before
         assert_equal(used < 1, True, f"ListBuckets takes under one CPU second (used {used:.2f})")
 
 
