@@ -14,6 +14,7 @@ import time
 from harness import FIXTURES
 from harness.cluster.clocks import HOUR
 from harness.cluster.lab import Lab, bind_mount_prefix
+from harness.processes import cpu_seconds
 
 OFFLINE = "offline"
 SLOW = "it responds more slowly"
@@ -128,13 +129,22 @@ def dns_outage(lab, node):
 
 @contextlib.contextmanager
 def starved_cpu(lab, node):
-    """Limits the node to 5% of a core, with either version of control groups."""
+    """Limits the node to 5% of a core, with either version of control groups.
+
+    That is enough for a release build on a fast machine, which is limited to a third of its usage.
+    """
+    before = cpu_seconds(node.process)
+    time.sleep(2)
+    cores_used = (cpu_seconds(node.process) - before) / 2
+    # In microseconds per period of 100 ms. The kernel accepts no less than 1 ms.
+    quota = max(1000, round(100_000 * min(0.05, cores_used / 3)))
+    print(f"CPU limited to {quota / 1000:.1f}% of a core, after using {cores_used:.1%}")
     root = pathlib.Path("/sys/fs/cgroup")
     root, limit = (root / "cpu", "cpu.cfs_quota_us") if (root / "cpu").is_dir() else (root, "cpu.max")
     group = root / f"sarsen-{node.process.pid}"
     group.mkdir()
     try:
-        (group / limit).write_text("5000")
+        (group / limit).write_text(str(quota))
         (group / "cgroup.procs").write_text(str(node.process.pid))
         yield f"({SLOW}|{OFFLINE}|a write to its Raft log takes)"
     finally:
