@@ -285,6 +285,14 @@ impl Leaseholder {
         state.is_some_and(|state| state.lock().held.is_some())
     }
 
+    /// Returns the epoch of the slot's latest grant, unless this process holds the lease.
+    ///
+    /// If two calls return the same epoch, this process did not hold the lease in between.
+    pub(crate) fn remote_grant(&self, slot: Slot) -> Option<Epoch> {
+        let state = self.slots[slot.index()].lock();
+        state.held.is_none().then_some(state.latest_grant)
+    }
+
     /// Returns the epoch of the last drive admission or move in a slot's row.
     pub(crate) fn membership(&self, slot: Slot) -> Epoch {
         self.slots[slot.index()].lock().membership

@@ -168,13 +168,20 @@ impl<'a> Healer<'a> {
                         namespace.heal_queue.request_scan();
                         continue;
                     }
+                    let grant_before = namespace.leaseholder.remote_grant(*slot);
                     let report =
                         heal_tracked(&namespace.set(*slot), record_key, *slot, depth).await;
-                    let is_remote = !namespace.leaseholder.holds(*slot);
+                    let grant = namespace.leaseholder.remote_grant(*slot);
+                    let is_remote = grant.is_some();
                     if is_remote && depth == HealDepth::Shards {
-                        namespace
-                            .set(*slot)
-                            .record_remote_heal_result(record_key, &report);
+                        if grant == grant_before {
+                            namespace
+                                .set(*slot)
+                                .record_remote_heal_result(record_key, &report);
+                        } else {
+                            // The heal may have run here, so that no other node lists the key.
+                            namespace.heal_queue.push(record_key, *slot, depth);
+                        }
                     }
                     match &report {
                         Ok(report) if report.clean => {}

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use drive::Fault;
 use store::{
-    Error, EtagPattern, HealDepth, ListRequest, Preconditions, PutParams, QueueRules, Store,
-    StoreServices, Versioning, VersionsRequest,
+    Error, EtagPattern, HealDepth, HealEvent, ListRequest, Preconditions, PutParams, QueueRules,
+    Store, StoreServices, Versioning, VersionsRequest,
 };
 use tokio::time::{Instant, sleep};
 use types::{Epoch, Slot, VersionId};
@@ -37,14 +37,24 @@ impl Nodes {
     }
 
     pub(crate) fn with_queue_rules(data: u8, parity: u8, rules: &[Arc<dyn QueueRules>]) -> Self {
+        Self::with_services(data, parity, |_| StoreServices {
+            queue_rules: rules.to_vec(),
+            ..StoreServices::fixture()
+        })
+    }
+
+    fn with_services(
+        data: u8,
+        parity: u8,
+        services: impl Fn(&Arc<Network>) -> StoreServices,
+    ) -> Self {
         let fixture = Fixture::new(data, parity);
         let network = Network::new();
         let stores: Vec<_> = (0..NODES)
             .map(|node| {
                 fixture.store_without_leases(StoreServices {
                     transport: network.transport(node),
-                    queue_rules: rules.to_vec(),
-                    ..StoreServices::fixture()
+                    ..services(&network)
                 })
             })
             .collect();
@@ -448,6 +458,33 @@ async fn lost_version_is_reported_to_next_leaseholder() {
     let restarted = nodes.fixture.store(3);
     restarted.healer().load_unhealed().await;
     assert_eq!(run_scan(&restarted, HealDepth::Records).await.lost, 1);
+}
+
+/// The result is local, although the node no longer holds the lease when it evaluates it.
+#[tokio::test(start_paused = true)]
+async fn lost_version_is_reported_if_the_lease_moves_as_its_heal_ends() {
+    let slot = slot_of("a");
+    let nodes = Nodes::with_services(2, 2, |network| {
+        let network = Arc::clone(network);
+        let move_lease = move |_: &HealEvent<'_>| {
+            (0..NODES)
+                .for_each(|node| network.apply_grant(node, slot, (slot.index() + 1) % NODES, 2));
+        };
+        StoreServices {
+            heal_observer: Box::new(move_lease),
+            ..StoreServices::fixture()
+        }
+    });
+    let (leaseholder, other) = nodes.leaseholder_and_other("a");
+    put(leaseholder, "a", &content(300 << 10, 1)).await;
+    quiesce().await;
+    let id = record_id(leaseholder, "a").await;
+    assert!((0..3).all(|drive_index| flip_bit(&nodes.fixture.drives[drive_index], "a", id, 50)));
+    assert!(get(leaseholder, "a").await.is_err());
+    while let Some(report) = leaseholder.healer().heal_next().await {
+        assert_eq!(report.unwrap().lost, 1);
+    }
+    assert_eq!(run_scan(other, HealDepth::Records).await.lost, 1);
 }
 
 /// The drive is offline during the first heal attempt.
