@@ -107,6 +107,8 @@ def retrying_client(node):
 def interrupt_start_without_majority(new, offline):
     """Kills `new` while it waits for `offline`, and then starts both."""
     new.spawn()
+    # A peer without a majority sends the cluster secret only after its own timeout.
+    wait_for_warning(new, "formatting drives for an existing deployment")
     wait_for_warning(new, "waiting for a majority")
     new.kill()
     offline.spawn()
