@@ -80,7 +80,7 @@ groups:
     expr: max(sarsen_versions_undecidable) > 0
     for: 5m
     labels: {severity: critical}
-    annotations: {summary: "{{ $value }} interrupted writes depend on offline drives"}
+    annotations: {summary: "{{ $value }} object versions depend on offline drives"}
   - alert: SarsenBucketsVanished
     expr: max(minio_cluster_bucket_total) == 0 and max(minio_cluster_bucket_total offset 1h) > 0
     labels: {severity: critical}

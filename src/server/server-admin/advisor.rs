@@ -234,7 +234,7 @@ fn check_redundancy(facts: &Facts, findings: &mut Findings) {
     );
     add_total(
         Check::ObjectsLost,
-        "interrupted writes that are unreadable while drives are offline",
+        "object versions that are unreadable while drives are offline",
         |heal| heal.undecidable,
     );
     add_total(

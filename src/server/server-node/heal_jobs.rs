@@ -386,7 +386,7 @@ impl Job for ManualHeal<'_> {
 /// The result for a key with a version that cannot be reconstructed.
 const LOST: &str = "a version is lost: not enough valid shards";
 /// The result for a key with an undecidable version.
-const UNDECIDABLE: &str = "a version is undecidable: an interrupted write needs offline drives";
+const UNDECIDABLE: &str = "a version is undecidable: it depends on drives that are offline";
 
 fn to_result(bucket: &str, result: KeyHealResult) -> HealedKey {
     let (key, header, healed) = result;

@@ -92,6 +92,8 @@ pub(crate) struct HealTarget<'a> {
     pub(crate) key_ref: KeyRef,
     depth: HealDepth,
     pub(crate) mode: HealMode,
+    /// [`ErasureSet::awaits_source`] before the key was read.
+    awaited_source: bool,
     /// Whether a drive had a record without its shard file.
     file_missing: AtomicBool,
     /// The damaged versions that the last round found.
@@ -152,6 +154,7 @@ pub(crate) async fn heal_and_report(
         key_ref,
         depth,
         mode,
+        awaited_source: set.awaits_source(),
         file_missing: AtomicBool::new(false),
         damaged: Mutex::default(),
         newer_damage: DamageList::default(),
@@ -183,7 +186,7 @@ pub(crate) async fn heal_and_report(
                 tracing::error!(object, %version, "object version is unrecoverable: too few valid shards remain");
             }
             DamageKind::Undecidable => {
-                tracing::warn!(object, %version, "interrupted write is undecidable: only offline drives can show whether it committed");
+                tracing::warn!(object, %version, "object version is undecidable: it depends on drives that are offline");
             }
         }
     }

@@ -121,6 +121,7 @@ impl ExtentReader {
 
     /// Fails unless k drives have their shard file. Does not wait for the others.
     pub(crate) async fn check_readable(&self) -> Result<(), Error> {
+        let map_error = self.set.map_unproven_loss();
         let drive_indices = 0..self.geometry.drives();
         let mut states: FuturesUnordered<_> = drive_indices
             .map(|drive_index| self.check_file(drive_index))
@@ -128,7 +129,8 @@ impl ExtentReader {
         let mut good = 0;
         let mut unknown = false;
         while good < self.geometry.data() {
-            match states.next().await.ok_or(missing_shards_error(unknown))? {
+            let state = states.next().await;
+            match state.ok_or_else(|| map_error(missing_shards_error(unknown)))? {
                 ShardHealth::Good => good += 1,
                 state => unknown |= state == ShardHealth::Unknown,
             }

@@ -503,7 +503,7 @@ fn heal(page: &mut Page, heal: HealSnapshot) {
     );
     page.gauge(
         "sarsen_versions_undecidable",
-        "Interrupted writes whose outcome depends on offline drives.",
+        "Versions that only offline drives can confirm or restore.",
         heal.undecidable,
     );
     page.gauge(

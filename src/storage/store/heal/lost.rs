@@ -77,9 +77,12 @@ impl HealTarget<'_> {
                 intact.versions.push(*version);
             }
             let all_responded = round.votes.responded().len() == self.set.len();
-            let kind = if repair.lost && (all_responded || !is_presumed) {
+            let is_lost = repair.lost && !self.awaits_source();
+            let kind = if is_lost && (all_responded || !is_presumed) {
                 DamageKind::Lost
-            } else if is_presumed || repair.unavailable && is_unconfirmed(round.responses, version)
+            } else if is_presumed
+                || repair.lost
+                || repair.unavailable && is_unconfirmed(round.responses, version)
             {
                 DamageKind::Undecidable
             } else {
@@ -101,6 +104,11 @@ impl HealTarget<'_> {
             needs_previous,
         };
         Ok(intact)
+    }
+
+    /// Returns whether a drive outside the row may have the shards that this heal found missing.
+    fn awaits_source(&self) -> bool {
+        self.awaited_source || self.set.awaits_source()
     }
 
     /// Repairs the records that a damaged one replaced. Returns whether it replaced any content.

@@ -53,7 +53,7 @@ pub struct ScanStats {
     pub discarded_records: u64,
     /// Versions with fewer good shards than needed, even if all offline drives return.
     pub lost: u64,
-    /// Interrupted writes whose outcome depends on offline drives.
+    /// Versions that only offline drives can confirm or restore.
     pub undecidable: u64,
     /// Keys that are still not healthy on all drives, including lost ones.
     pub unhealed: u64,

@@ -32,7 +32,7 @@ pub struct KeyHealReport {
     pub healthy: u64,
     /// Versions with too few valid shards, even if all offline drives return.
     pub lost: u64,
-    /// Interrupted writes whose outcome depends on offline drives.
+    /// Versions that only offline drives can confirm or restore.
     pub undecidable: u64,
     /// Replicas that were rewritten.
     pub repaired: u64,
@@ -96,7 +96,8 @@ pub(crate) struct DriveCoverage {
 pub enum DamageKind {
     /// Too few good shards remain, even if all offline drives return.
     Lost,
-    /// An interrupted write whose outcome depends on offline drives.
+    /// An interrupted write whose outcome depends on offline drives, or a version that needs the
+    /// shards of a drive that was given up and may return.
     Undecidable,
 }
 

@@ -25,6 +25,8 @@ pub(crate) struct Row {
     /// The drives, by position.
     pub(crate) members: Arc<[Arc<Member>]>,
     states: Vec<PositionState>,
+    /// Whether a drive that was given up may return with shards that a rebuilding position lacks.
+    pub(crate) awaits_source: bool,
     /// When a switching position starts to count as offline.
     switch_deadline: Instant,
     /// The positions, grouped by node.
@@ -171,11 +173,16 @@ impl Table {
                     holder.arriving = holder.arriving.or(slots);
                 }
             }
+            let awaits_source = stored.arrivals.iter().any(|(position, arrival)| {
+                stored.state(usize::from(*position)) != PositionState::Switching
+                    && layout.awaits_source(arrival)
+            });
             let numbers = || stored.drives.iter().copied().map(usize::from);
             let is_unchanged = |row: &&Arc<Row>| {
                 has_same_domains
                     && row.fence.as_u64() == stored.fence
                     && row.states == states
+                    && row.awaits_source == awaits_source
                     && row
                         .members
                         .iter()
@@ -195,6 +202,7 @@ impl Table {
                 Arc::new(Row {
                     members: numbers().map(|drive| Arc::clone(&members[drive])).collect(),
                     states,
+                    awaits_source,
                     switch_deadline: same_switch.map_or_else(
                         || Instant::now() + SWITCH_TIMEOUT,
                         |row| row.switch_deadline,

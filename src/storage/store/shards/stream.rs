@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use bytes::Bytes;
 use drive::RecordKey;
 use erasure::{Layout, ShardKey, StripeSpan};
-use futures_util::stream::{self, Stream, StreamExt};
+use futures_util::stream::{self, Stream, StreamExt, TryStreamExt};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tracing::Instrument;
@@ -153,6 +153,7 @@ impl StoredVersion {
         range: ByteRange,
         verification: Verification,
     ) -> impl Stream<Item = Result<Bytes, Error>> + Send {
+        let map_error = self.set.map_unproven_loss();
         let mut start = 0;
         let mut ranges = Vec::new();
         for extent in self.metadata.extents.clone() {
@@ -174,14 +175,15 @@ impl StoredVersion {
         } else {
             Arc::clone(self.readers.get_or_init(|| self.set.open_readers(&files)))
         };
-        stream::iter(ranges).flat_map(move |(extent, extent_range)| {
+        let chunks = stream::iter(ranges).flat_map(move |(extent, extent_range)| {
             Arc::clone(&self).stream_extent(
                 Arc::clone(&readers),
                 extent,
                 extent_range,
                 verification,
             )
-        })
+        });
+        chunks.map_err(map_error)
     }
 
     /// Returns a byte range if its data arrived inline with the records. The caller must verify it.

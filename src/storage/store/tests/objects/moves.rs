@@ -6,14 +6,15 @@ use std::time::Duration;
 use drive::{Fault, MemoryDrive};
 use layout::{Admission, Context, Layout, LayoutChange, Move, RowRef, Schedule, Step};
 use store::{
-    Error, HealDepth, ListItem, Mover, Route, Store, StoreServices, Transfer, TransferKind,
+    Cause, DamageKind, Error, HealDepth, ListItem, Mover, Route, Store, StoreServices, Transfer,
+    TransferKind,
 };
 use tokio::time::sleep;
 use types::{Epoch, Geometry, SlotMask};
 
 use crate::fixture::{
-    Fixture, content, delete, find, flip_bit, get, grant, headers, list_keys, list_request, put,
-    quiesce, record_id, slot_of,
+    Fixture, bucket, content, delete, find, flip_bit, get, grant, headers, key, list_keys,
+    list_request, put, quiesce, record_id, slot_of,
 };
 use crate::heal_scan::run_scan;
 use crate::uploads;
@@ -431,6 +432,37 @@ async fn returning_source_supplies_a_shard_that_the_rebuild_lacked() {
     assert!(cluster.mover().rebuilt_positions().is_empty());
     assert!(unreadable_slots(&cluster).await.is_empty());
     assert!(get(&cluster.store, "needs source").await == Ok(content(LARGE, 1)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn version_is_not_lost_while_a_source_may_return() {
+    for len in [100, LARGE] {
+        let mut cluster = Cluster::new(2, 1);
+        put(&cluster.store, "a", &content(len, 1)).await;
+        quiesce().await;
+        let id = record_id(&cluster.store, "a").await;
+        assert!(flip_bit(&cluster.fixture.drives[1], "a", id, 50));
+        cluster.layout.drives[0].is_lost = true;
+        cluster.plan(&["a"]);
+        cluster.step(Step::Replace);
+        cluster.report_stored();
+        let observe = async |cluster: &Cluster| {
+            let (healer, key) = (cluster.store.healer(), key("a"));
+            let damaged = healer.damaged_versions(bucket(), &key, HealDepth::Shards);
+            let kind = damaged.await.unwrap()[0].kind;
+            (get(&cluster.store, "a").await.unwrap_err(), kind)
+        };
+        let unavailable = Error::Unavailable(Cause::ReadQuorum);
+        assert_eq!(
+            observe(&cluster).await,
+            (unavailable, DamageKind::Undecidable)
+        );
+        cluster.change(LayoutChange::Remove {
+            drives: [0].into(),
+            are_destroyed: true,
+        });
+        assert_eq!(observe(&cluster).await, (Error::Damaged, DamageKind::Lost));
+    }
 }
 
 #[tokio::test(start_paused = true)]
