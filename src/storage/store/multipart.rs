@@ -4,7 +4,8 @@
 //! tombstone when it is completed or aborted. A crash can occur between any two of these steps:
 //!
 //! 1. While the upload is open, each part commits at its own write quorum.
-//! 2. The upload is marked as completing. Later requests first look for a version with its ID.
+//! 2. The upload is marked as completing. Later requests first look for a version with its ID, and
+//!    recovery no longer re-encodes the parts.
 //! 3. The object's record, which references the parts' files, is committed.
 //! 4. The upload's record becomes a tombstone, and the client receives the response.
 //! 5. The parts' records are discarded, with the files that the object does not reference.
@@ -19,7 +20,7 @@ pub(crate) mod copy;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use drive::{Scan, VersionSelector, Window};
+use drive::{RecordKey, Scan, VersionSelector, Window};
 use futures_util::future::BoxFuture;
 use quorum::{DriveMask, ListDecision};
 use types::{DataLocation, Etag, RecordHeader, RecordKind, SequenceNumber, Timestamp, VersionId};
@@ -68,11 +69,17 @@ pub(crate) struct ResolvedUpload {
 }
 
 impl Upload {
+    /// Returns whether a completion has started.
+    fn is_completing(&self) -> bool {
+        self.metadata.upload.is_some()
+    }
+
     /// Returns which parts an object may reference: none, unless a completion has started.
     fn referenced_parts(&self) -> ReferencedParts {
-        match self.metadata.upload {
-            None => ReferencedParts::Nothing,
-            Some(_) => ReferencedParts::Unknown,
+        if self.is_completing() {
+            ReferencedParts::Unknown
+        } else {
+            ReferencedParts::Nothing
         }
     }
 }
@@ -217,6 +224,46 @@ impl<'a> SetUploads<'a> {
         guard: &KeyGuard,
         wait_for: WaitFor,
     ) -> Result<UploadState, Error> {
+        let Some(resolved) = self.resolve(upload_loc, guard).await? else {
+            return Ok(UploadState::NotFound);
+        };
+        if resolved.upload.is_completing()
+            && self
+                .completed_version(upload_loc, wait_for)
+                .await?
+                .is_some()
+        {
+            return Ok(UploadState::Completed(resolved));
+        }
+        Ok(UploadState::Open(resolved))
+    }
+
+    /// Returns whether `record_key` is a part whose files an object may reference, because its
+    /// upload is completing or closed. `guard` must hold the key's lock.
+    pub(crate) fn is_referenced_part(
+        self,
+        record_key: &'a RecordKey,
+        guard: &'a KeyGuard,
+    ) -> BoxFuture<'a, Result<bool, Error>> {
+        // Boxed because of recursion: the recovery of a part recovers its upload.
+        Box::pin(async move {
+            let Some(upload) = record_key.upload_of_part() else {
+                return Ok(false);
+            };
+            let upload_loc = UploadLocation::from_record_key(self.set.deployment, &upload);
+            let resolved = self
+                .resolve(&upload_loc.ok_or(Error::Damaged)?, guard)
+                .await?;
+            Ok(resolved.is_none_or(|resolved| resolved.upload.is_completing()))
+        })
+    }
+
+    /// Reads an upload's record. Returns `None` if it never existed or is closed.
+    async fn resolve(
+        self,
+        upload_loc: &UploadLocation,
+        guard: &KeyGuard,
+    ) -> Result<Option<ResolvedUpload>, Error> {
         let loc = &upload_loc.upload;
         let recovered = recover_key(
             self.set,
@@ -227,27 +274,17 @@ impl<'a> SetUploads<'a> {
         )
         .await?;
         let Some(header) = recovered.history.current().map(|current| current.header) else {
-            return Ok(UploadState::NotFound);
+            return Ok(None);
         };
         let record = self
             .set
             .load_record(loc, &header, &recovered.responses)
             .await?;
         let metadata = ObjectMetadata::decode(&record.metadata)?;
-        let is_completing = metadata.upload.is_some();
-        let resolved = ResolvedUpload {
+        Ok(Some(ResolvedUpload {
             upload: Upload { header, metadata },
             lease: recovered.lease,
-        };
-        if is_completing
-            && self
-                .completed_version(upload_loc, wait_for)
-                .await?
-                .is_some()
-        {
-            return Ok(UploadState::Completed(resolved));
-        }
-        Ok(UploadState::Open(resolved))
+        }))
     }
 
     /// Returns the object version that the upload produced, if any.

@@ -8,12 +8,13 @@ use erasure::{FRAME_HEADER_LEN, FrameId, ShardKey};
 use futures_util::future::join_all;
 use futures_util::stream::{self, FuturesUnordered, StreamExt, TryStreamExt};
 use quorum::{DriveMask, ShardHealth};
-use types::{DataLocation, RecordHeader, RecordKind, Slot, WriteSet};
+use types::{DataLocation, RecordHeader, RecordKind, SequenceNumber, Slot, WriteSet};
 
 use crate::commit::CommitPayload;
 use crate::commit::enqueue::EntrySource;
 use crate::commit::reencode::{needs_reencoding, reencode_in_place};
 use crate::error::Error;
+use crate::multipart::SetUploads;
 use crate::protocol::heal::HealDepth;
 use crate::record::metadata::{Extent, ObjectMetadata};
 use crate::set::key_locks::KeyGuard;
@@ -32,6 +33,9 @@ const PART_CHECK_CONCURRENCY: usize = 16;
 /// A record from an older lease gets a new sequence number. Under its old one it would sort below a
 /// record from an intermediate leaseholder that had considered it void, and that record could still
 /// be completed after this one was served (counterexample 14).
+///
+/// A part that an object may reference keeps its files, even if too few drives are healthy for their
+/// geometry. A drive that lacks the object's record would otherwise delete them.
 pub(crate) async fn recommit(
     set: &Arc<ErasureSet>,
     guard: &KeyGuard,
@@ -54,7 +58,11 @@ pub(crate) async fn recommit(
             EntrySource::Carried(&entries),
         )
     };
-    if needs_reencoding(set, header) {
+    let keeps_files = header.location == DataLocation::File
+        && SetUploads::new(set)
+            .is_referenced_part(record_key, guard)
+            .await?;
+    if needs_reencoding(set, header) && !keeps_files {
         commit(reencode_in_place(set, &key_ref, header).await?).await?;
         return Ok(());
     }
@@ -68,12 +76,19 @@ pub(crate) async fn recommit(
         set.heal_queue.push(record_key, slot, HealDepth::Records);
     }
     let all = DriveMask::all(set.len());
-    let payload = if header.location == DataLocation::File && !header.adds_shards() {
+    let mut payload = if header.location == DataLocation::File && !header.adds_shards() {
         let record = fetch_record(set, record_key, slot, header).await?;
         set.reuse_shards(key_ref, &record).await?
     } else {
         rebuild_payload(set, &key_ref, header, sources, all, Rebuilder::Commit).await?
     };
+    if keeps_files {
+        // A record that adds no shards is not re-encoded if a drive fails during its commit either.
+        Arc::make_mut(&mut payload.record).header = RecordHeader {
+            seq: SequenceNumber::ZERO,
+            ..reusing_files(header)
+        };
+    }
     commit(payload).await?;
     Ok(())
 }

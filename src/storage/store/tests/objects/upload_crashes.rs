@@ -320,6 +320,41 @@ async fn interrupted_completion_never_references_replaced_part() {
     }
 }
 
+/// A part that is not marked committed is committed again, normally with more parity if a drive is
+/// offline. That would remove files which the object's record may reference.
+#[tokio::test(start_paused = true)]
+async fn recovery_keeps_the_files_of_parts_once_a_completion_has_started() {
+    for is_completing in [false, true] {
+        let fixture = Fixture::new(3, 1);
+        // All drives store the upload, its part and possibly the start of the completion.
+        let writes = 4 * (2 + usize::from(is_completing));
+        let (store, _) = crashing_store(&fixture, 1, writes, &[3]);
+        let id = create(&store, "k").await.unwrap();
+        let selected = vec![part(&store, "k", id, 1, &content(3_000, 1)).await];
+        if is_completing {
+            let result = complete(&store, "k", id, selected.clone());
+            let _ = tokio::time::timeout(std::time::Duration::from_secs(30), result).await;
+            assert_eq!(headers(&fixture.drives[3], "k").await.len(), 1);
+        }
+        drop(store);
+        fixture.crash();
+        fixture.drives[3].inject_fault(Fault::Offline);
+        let store = fixture.store(2);
+        run_scan(&store, HealDepth::Records).await;
+        quiesce().await;
+        put(&store, "another", b"batch").await;
+        for drive in &fixture.drives[..3] {
+            assert_eq!(drive.files() == files(&selected), is_completing);
+        }
+        fixture.drives[3].clear_fault(Fault::Offline);
+        if !is_completing {
+            complete(&store, "k", id, selected).await.unwrap();
+        }
+        run_scan(&store, HealDepth::Records).await;
+        assert!(get(&store, "k").await == Ok(content(3_000, 1)));
+    }
+}
+
 /// Recovery must check the files that a record references.
 #[tokio::test(start_paused = true)]
 async fn completion_with_missing_files_is_never_recovered() {
@@ -331,8 +366,8 @@ async fn completion_with_missing_files_is_never_recovered() {
         let _ = tokio::time::timeout(std::time::Duration::from_secs(30), result).await;
         drop(store);
         case.fixture.crash();
-        // Re-encoding a part can remove its files without consulting the last drive. Substituting
-        // an empty drive simulates that.
+        // The replacement of a part can remove its files without consulting the last drive.
+        // Substituting an empty drive simulates that.
         let mut others = Fixture::new(2, 2);
         others.drives[..3].clone_from_slice(&case.fixture.drives[..3]);
         let store = others.store(3);
