@@ -105,6 +105,18 @@ impl NodeView<'_> {
         due.map(|(at, target, _)| (at, target))
     }
 
+    /// Returns whether a merge between two online drives is in progress in a slot. Another merge
+    /// must wait for it, because starting one raises the slot's fence and makes the first fail.
+    pub fn is_merging(&self, slot: Slot) -> bool {
+        let is_online = |drive| self.health(drive) > DriveHealth::Offline;
+        self.layout.rows.get(slot.index()).is_some_and(|row| {
+            row.arrivals.iter().any(|(position, arrival)| {
+                matches!(arrival.phase, ArrivalPhase::Merging(source) if is_online(source))
+                    && row.drive_at(*position).is_some_and(is_online)
+            })
+        })
+    }
+
     /// Returns the steps that undo what an interrupted transfer from a drive has left.
     pub fn cleanup_steps(&self, source: u16) -> [(Step, Vec<RowRef>); 2] {
         let vacant = self.layout.slots().filter_map(|(slot, row)| {

@@ -377,6 +377,24 @@ fn lost_drive_keeps_its_shards_while_a_version_is_unreadable() {
 }
 
 #[test]
+fn merge_delays_other_merges_only_while_both_of_its_drives_are_online() {
+    let mut deployment = Deployment::with_move();
+    deployment.layout.drives[0].is_lost = true;
+    assert!(deployment.steps(&[Step::Replace]));
+    (1..4).for_each(|node| deployment.report(node));
+    let is_merging = |deployment: &Deployment, slot| deployment.view(1).is_merging(Slot::new(slot));
+    assert!(!is_merging(&deployment, 0));
+    assert!(deployment.steps(&[Step::StartMerge(0)]));
+    assert!(is_merging(&deployment, 0) && !is_merging(&deployment, 1));
+    for drive in [0, 3] {
+        let mut deployment = deployment.clone();
+        deployment.fail(drive, 0);
+        assert!(!is_merging(&deployment, 0));
+    }
+    assert!(deployment.steps(&[Step::FinishMerge]) && !is_merging(&deployment, 0));
+}
+
+#[test]
 fn drive_in_use_is_removed_only_by_force_and_with_a_remaining_quorum() {
     let mut deployment = Deployment::with_move();
     let mut remove = |drive, are_destroyed| {

@@ -39,7 +39,7 @@ impl Agent {
         let mut last_slot = None;
         self.clean_up(source).await;
         while let Some((mover, kind, routes)) = self.next_routes(source, last_slot, next_merge) {
-            if kind == TransferKind::Merge && Instant::now() < next_merge {
+            if kind == TransferKind::Merge && (routes.is_empty() || Instant::now() < next_merge) {
                 sleep(RETRY_DELAY_MIN).await;
                 continue;
             }
@@ -55,6 +55,7 @@ impl Agent {
             drop(transfer);
             self.clean_up(source).await;
             match finished {
+                Some(_) if kind == TransferKind::Merge => merge_backoff.reset(),
                 Some(_) => backoff.reset(),
                 None if kind == TransferKind::Merge => {
                     next_merge = Instant::now() + merge_backoff.next_delay()
@@ -83,7 +84,8 @@ impl Agent {
     }
 
     /// Selects the next slots. They follow `last_slot`, so that failing ones hold up no others.
-    /// Merges come first, except before `next_merge`.
+    /// Merges come first, except before `next_merge`. The routes are empty if all of them wait for
+    /// merges from other drives.
     fn next_routes(
         &self,
         source: u16,
@@ -100,6 +102,7 @@ impl Agent {
             candidates.reverse();
         }
         let (kind, mut due) = candidates.into_iter().find(|(_, due)| !due.is_empty())?;
+        due.retain(|(at, _)| !view.is_merging(Slot::new(at.slot)));
         if due
             .iter()
             .any(|(at, _)| Some(Slot::new(at.slot)) > last_slot)
