@@ -153,7 +153,6 @@ pub(crate) struct LossPlan {
 
 impl LossPlan {
     fn new(shape: Shape, rng: &mut Rng) -> Self {
-        let geometry = shape.default_geometry();
         let domains = shape.domains();
         let victim = rng.below(domains);
         let unavailable = shape.drives() / domains + 1;
@@ -171,14 +170,13 @@ impl LossPlan {
                 persists: may_persist && rng.one_in(2),
             }
         });
-        // A write that starts before a hang is detected has only the default parity. If that does
-        // not cover the hung drive as well, the guarantee applies once the write is acknowledged.
-        let exceeds_parity = unavailable > geometry.parity()
-            && faulty_drive
-                .is_some_and(|drive| drive.persists && matches!(drive.fault, DriveFault::Hung(_)));
+        // A write that starts before a hang is detected has the default W = k + f, which covers the
+        // lost domain but not the hung drive as well. The guarantee applies once it is acknowledged.
+        let has_second_fault = faulty_drive
+            .is_some_and(|drive| drive.persists && matches!(drive.fault, DriveFault::Hung(_)));
         let acks = 1 + rng.below(KEYS * (WRITES_PER_KEY - 1));
         let trigger = match rng.below(8) {
-            _ if exceeds_parity => Trigger::AfterLastWrite,
+            _ if has_second_fault => Trigger::AfterLastWrite,
             0 | 1 => Trigger::AfterAck {
                 acks,
                 delay: Duration::ZERO,
