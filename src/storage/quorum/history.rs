@@ -103,6 +103,19 @@ impl History {
     pub fn prev(&self) -> Option<SequenceNumber> {
         self.prev
     }
+
+    /// Like [`Self::prev`], for a record that creates `version`, possibly not for the first time.
+    ///
+    /// If that version is the newest, the record takes over its `prev`. Drives drop the record that
+    /// it replaces, which may be the only evidence that an interrupted write is void.
+    pub fn prev_for(&self, version: VersionId) -> Option<SequenceNumber> {
+        let prev = self.prev?;
+        let mut headers = self.versions.iter().map(|decided| &decided.header);
+        let replaced = headers.find(|header| {
+            header.version == version && header.created_seq == prev && !is_blind_put(header)
+        });
+        Some(replaced.map_or(prev, |replaced| replaced.prev))
+    }
 }
 
 /// Whether a record committed, regardless of newer records of its version.

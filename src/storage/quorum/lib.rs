@@ -20,9 +20,9 @@
 //!
 //! - The crate has no I/O and no clock, and knows drives only by their index in the set. The caller
 //!   fences, sends, waits and retries.
-//! - Versions form a chain. The first record of a version takes its `prev` from [`History::prev`],
-//!   and later records copy it. If version A was created strictly between B's `prev` and B's
-//!   `created_seq`, at most one of them ever commits.
+//! - Versions form a chain. The first record of a version takes its `prev` from
+//!   [`History::prev_for`], and later records copy it. If version A was created strictly between
+//!   B's `prev` and B's `created_seq`, at most one of them ever commits.
 //!
 //! # Examples
 //!

@@ -638,6 +638,24 @@ mod tests {
     }
 
     #[test]
+    fn version_that_is_created_again_takes_over_its_prev_only_if_it_is_the_newest() {
+        let prev_for_null = |headers: &[RecordHeader]| {
+            let records = Vec::from_iter(headers.iter().copied().map(marked));
+            let responses = votes(&[Some(&records), Some(&records), None]);
+            let found = history(decide_recovery(&responses, VersionSelector::All));
+            assert_eq!(found.prev_for(versioned(1, 2).at(9).version), found.prev());
+            found.prev_for(types::VersionId::Null).unwrap()
+        };
+        let (first, replaced) = (versioned(1, 2).at(1), null(1, 2).after(3, 1));
+        assert_eq!(prev_for_null(&[replaced, first]), seq_at(1));
+        assert_eq!(prev_for_null(&[deleted(replaced, 4), first]), seq_at(1));
+        let newer = versioned(1, 2).after(5, 3);
+        assert_eq!(prev_for_null(&[newer, replaced, first]), seq_at(5));
+        // The `prev` of a blind put would make its successor one too.
+        assert_eq!(prev_for_null(&[null(1, 2).at(3), first]), seq_at(3));
+    }
+
+    #[test]
     fn updating_older_version_does_not_make_it_current() {
         let first = versioned(1, 2).at(1);
         let last = versioned(1, 2).after(5, 1);

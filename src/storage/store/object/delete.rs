@@ -93,14 +93,13 @@ impl ErasureSet {
         recovered.check_preconditions(&delete.preconditions)?;
         let RecoveredKey { lease, history, .. } = recovered;
         let current = history.current().map(|current| current.header);
-        let prev = || history.prev().unwrap_or(SequenceNumber::ZERO);
         if let Some(removed) = current.filter(|current| removes_version(delete, current)) {
             self.check_removable(loc, &removed, &recovered.responses, delete.removal())
                 .await?;
         }
         let header = match (delete.version, delete.versioning, current) {
             (None, Versioning::Enabled | Versioning::Suspended, _) => {
-                let mut header = self.marker_header(delete, prev());
+                let mut header = self.marker_header(delete);
                 place_version(&mut header, &delete.preconditions, Some(&history))?;
                 header
             }
@@ -108,7 +107,8 @@ impl ErasureSet {
             (_, _, None) if !confirmed => {
                 let kind = RecordKind::Tombstone;
                 let version = delete.version.unwrap_or(VersionId::Null);
-                self.shardless_header(kind, version, SequenceNumber::ZERO, prev(), delete.now)
+                let prev = history.prev_for(version).unwrap_or(SequenceNumber::ZERO);
+                self.shardless_header(kind, version, SequenceNumber::ZERO, prev, delete.now)
             }
             (version, _, None) => {
                 return Ok(DeleteOutput {
@@ -336,7 +336,8 @@ impl ErasureSet {
         self.commit(guard, lease, payload).await
     }
 
-    fn marker_header(&self, delete: &DeleteParams, prev: SequenceNumber) -> RecordHeader {
+    /// Returns the header of a delete marker, before [`place_version`] gives it a position.
+    fn marker_header(&self, delete: &DeleteParams) -> RecordHeader {
         let version = match delete.versioning {
             Versioning::Enabled => VersionId::Versioned(SequenceNumber::ZERO),
             Versioning::Off | Versioning::Suspended => VersionId::Null,
@@ -345,7 +346,7 @@ impl ErasureSet {
             RecordKind::DeleteMarker,
             version,
             SequenceNumber::ZERO,
-            prev,
+            SequenceNumber::ZERO,
             delete.now,
         )
     }

@@ -44,6 +44,17 @@ pub(crate) fn place_version(
     let current = history
         .and_then(History::current)
         .map(|current| current.header);
+    if let Preconditions::Foreign(foreign) = preconditions {
+        header.version = foreign.id;
+    }
+    if let Some(history) = history {
+        header.prev = history.prev_for(header.version).unwrap_or(header.prev);
+        if header.version == VersionId::Null {
+            // Without a predecessor this would be a blind put, which voids nothing. An interrupted
+            // version could then appear below it.
+            header.prev = header.prev.max(SequenceNumber::new(Epoch::default(), 1));
+        }
+    }
     let Preconditions::Foreign(foreign) = preconditions else {
         if let Some(current) = current {
             let next = Timestamp::from_millis(current.modified.as_millis().saturating_add(1));
@@ -63,12 +74,6 @@ pub(crate) fn place_version(
         nanos: foreign.modified.submilli_nanos(),
         is_late: false,
     };
-    if foreign.id == VersionId::Null && history.is_some() {
-        // Without a predecessor this would be a blind put, which voids nothing. An interrupted
-        // version could then appear below it, although it ranks higher.
-        header.prev = header.prev.max(SequenceNumber::new(Epoch::default(), 1));
-    }
-    header.version = foreign.id;
     header.modified = foreign.modified.to_timestamp();
     header.etag = foreign.etag.unwrap_or(header.etag);
     header.foreign = Some(fields);

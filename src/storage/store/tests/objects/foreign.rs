@@ -281,12 +281,11 @@ async fn deployments_issue_different_ids_and_accept_their_own_back() {
     assert_eq!(get_version(&store, "k", Some(id)).await.unwrap(), b"own");
 }
 
-#[tokio::test(start_paused = true)]
-async fn interrupted_import_does_not_appear_after_its_removal() {
-    let fixture = Fixture::new(2, 2);
+/// Starts a store in which only drive 3 received version 1 of `k` before the lease moved. That
+/// drive is offline.
+async fn start_after_interrupted_import(fixture: &Fixture) -> Arc<Store> {
     let donor = Fixture::new(2, 2);
-    let store = start(&fixture);
-    // Only one drive receives the marker before the lease moves.
+    let store = start(fixture);
     import_marker(&start(&donor), "k", version(1)).await;
     let header = headers(&donor.drives[3], "k").await[0];
     let record = Record {
@@ -307,10 +306,37 @@ async fn interrupted_import_does_not_appear_after_its_removal() {
     fixture.drives[3].commit(commit).await.unwrap();
     grant(&store, 2);
     fixture.drives[3].inject_fault(Fault::Offline);
+    store
+}
+
+#[tokio::test(start_paused = true)]
+async fn interrupted_import_does_not_appear_after_its_removal() {
+    let fixture = Fixture::new(2, 2);
+    let store = start_after_interrupted_import(&fixture).await;
     remove(&store, "k", version(1).id, None).await;
     fixture.drives[3].clear_fault(Fault::Offline);
     run_scan(&store, store::HealDepth::Records).await;
     assert_eq!(ids(&store, "k", None).await, []);
+}
+
+#[tokio::test(start_paused = true)]
+async fn skipped_write_stays_void_when_its_successor_is_created_again() {
+    for is_marker in [false, true] {
+        let fixture = Fixture::new(2, 2);
+        let store = start_after_interrupted_import(&fixture).await;
+        // The tombstone is the only record that shows the write to be void, until it is replaced.
+        remove(&store, "k", version(0).id, None).await;
+        if is_marker {
+            import_marker(&store, "k", version(0)).await;
+        } else {
+            import(&store, "k", version(0), b"body").await.unwrap();
+        }
+        quiesce().await;
+        put(&store, "another", b"batch").await;
+        fixture.drives[3].clear_fault(Fault::Offline);
+        run_scan(&store, store::HealDepth::Records).await;
+        assert_eq!(ids(&store, "k", None).await, [version(0).id]);
+    }
 }
 
 #[tokio::test(start_paused = true)]
