@@ -63,7 +63,7 @@ pub(crate) enum Mutant {
 pub(crate) const CAUGHT: &[(Mutant, u64)] = &[
     (
         Mutant::Disabled(ProtocolRule::RollbackNeedsProof),
-        49_000_000_106,
+        55_000_000_106,
     ),
     (Mutant::Disabled(ProtocolRule::NewestFirst), 1),
     (
@@ -122,7 +122,7 @@ pub(crate) const CAUGHT_BY_QUEUE: &[(Mutant, u64)] = &[
     ),
     (
         Mutant::Disabled(ProtocolRule::QueueMovesWithSlot),
-        56_000_000_013,
+        65_000_000_013,
     ),
 ];
 
