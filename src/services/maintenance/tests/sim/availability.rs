@@ -199,7 +199,7 @@ impl Workload {
             sleep(Duration::from_millis(5)).await;
             let key = self.random_below(self.keys.len());
             let floor = self.keys[key].lock().floor;
-            if let Ok(seen) = self.head(key, None).await
+            if let Ok(seen) = self.head(key).await
                 && let Err(error) = self.observe_since(floor, key, "HEAD", &seen, KeyState::current)
             {
                 self.world.net.report_violation(error);
@@ -299,10 +299,10 @@ impl Workload {
             .map(drop)
     }
 
-    async fn head(&self, key: usize, version: Option<VersionId>) -> Result<Option<Object>, Error> {
+    async fn head(&self, key: usize) -> Result<Option<Object>, Error> {
         let client = self.connect()?;
         let name = key_name(key);
-        let found = client.call(client.store.find(client.bucket, &name, version));
+        let found = client.call(client.store.find(client.bucket, &name, None));
         match found.await.ok_or(NO_RESPONSE)? {
             Ok(found) => Ok(Some(Object {
                 etag: found.header.etag,
@@ -313,16 +313,20 @@ impl Workload {
         }
     }
 
-    /// Reads the metadata and the body of a version.
+    /// Reads the tags and the body of a version. It sends one request, because an interrupted write
+    /// could take effect between two.
     async fn get(&self, key: usize, version: Option<VersionId>) -> Result<Option<Object>, String> {
         let read = async {
-            let Some(object) = self.head(key, version).await? else {
-                return Ok(None);
-            };
             let client = self.connect()?;
-            let body = client.call(client.read_body(key, version)).await;
-            let etag = etag_of(&body.ok_or(NO_RESPONSE)??);
-            Ok(Some(Object { etag, ..object }))
+            let read = client.call(client.read_tagged_body(key, version));
+            match read.await.ok_or(NO_RESPONSE)? {
+                Ok((tags, body)) => Ok(Some(Object {
+                    etag: etag_of(&body),
+                    tags,
+                })),
+                Err(Error::NoSuchKey | Error::DeleteMarker { .. }) => Ok(None),
+                Err(error) => Err(error),
+            }
         };
         read.await.map_err(|error: Error| {
             format!("GET of key{key}, version {version:?}, failed: {error}")

@@ -385,13 +385,22 @@ impl Client {
         Ok(Some(seen))
     }
 
-    /// Reads a body, retrying like the S3 handler: a version that is overwritten after the lookup
-    /// loses its data, which is not corruption.
+    /// Like [`Self::read_tagged_body`], without the tags.
     pub(crate) async fn read_body(
         &self,
         key: usize,
         version: Option<VersionId>,
     ) -> Result<Vec<u8>, Error> {
+        Ok(self.read_tagged_body(key, version).await?.1)
+    }
+
+    /// Reads the tags and the body of one version, retrying like the S3 handler: a version that is
+    /// overwritten after the lookup loses its data, which is not corruption.
+    pub(crate) async fn read_tagged_body(
+        &self,
+        key: usize,
+        version: Option<VersionId>,
+    ) -> Result<(Vec<(String, String)>, Vec<u8>), Error> {
         let name = self::key(key);
         let mut before = None;
         for attempt in 1.. {
@@ -423,7 +432,7 @@ impl Client {
                         declared, actual,
                         "size and ETag of key {key} must match its body"
                     );
-                    return Ok(bytes);
+                    return Ok((metadata.tags.clone(), bytes));
                 }
             }
         }
