@@ -7,6 +7,7 @@ pub(crate) mod recovery;
 pub(crate) mod reencode;
 mod responses;
 pub(crate) mod rewrite;
+pub(crate) mod upload;
 
 use std::pin::Pin;
 use std::sync::Arc;

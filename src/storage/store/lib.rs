@@ -94,6 +94,7 @@ mod shards;
 mod store;
 mod transfer;
 
+pub use commit::upload::Upload;
 pub use counters::{Counters, HealEvent, HealObserver, LifecycleStats};
 pub use drive::InlineFrames;
 pub use encoding::digest::md5_of;
@@ -103,7 +104,6 @@ pub use heal::scan::{HealScan, ScanStats};
 pub use heal::scrub::Scrub;
 pub use list::versions::{ListedVersion, VersionsPage, VersionsRequest};
 pub use list::{ListItem, ListPage, ListRequest};
-pub use multipart::Upload;
 
 pub use protocol::foreign::{ForeignMetadata, ForeignRemoval, ForeignVersion};
 pub use protocol::heal::{

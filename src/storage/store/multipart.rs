@@ -20,13 +20,14 @@ pub(crate) mod copy;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use drive::{RecordKey, Scan, VersionSelector, Window};
+use drive::{Scan, VersionSelector, Window};
 use futures_util::future::BoxFuture;
 use quorum::{DriveMask, ListDecision};
 use types::{DataLocation, Etag, RecordHeader, RecordKind, SequenceNumber, Timestamp, VersionId};
 
 use crate::commit::recovery::{UNDECIDABLE, WaitFor, recover_key, recover_key_presuming};
 use crate::commit::rewrite::{fetch_record, first_extent};
+use crate::commit::upload::{ResolvedUpload, Upload, recover_upload};
 use crate::error::Error;
 use crate::list::CurrentView;
 use crate::list::scan::QuorumScan;
@@ -36,19 +37,9 @@ use crate::record::location::UploadLocation;
 use crate::record::metadata::{Extent, ObjectMetadata};
 use crate::set::ErasureSet;
 use crate::set::key_locks::KeyGuard;
-use crate::set::leaseholder::Lease;
 
 /// The page size of a scan, in records.
 const SCAN_PAGE_LEN: usize = 1_000;
-
-/// A multipart upload in progress.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Upload {
-    /// Its record header, with the creation time and storage class.
-    pub header: RecordHeader,
-    /// The metadata supplied at creation.
-    pub metadata: ObjectMetadata,
-}
 
 /// The state of an upload, as determined by its leaseholder.
 pub(crate) enum UploadState {
@@ -60,20 +51,7 @@ pub(crate) enum UploadState {
     NotFound,
 }
 
-/// An upload and the lease under which it was read. Dependent changes must use the same lease,
-/// because another leaseholder could have aborted the upload in between.
-#[derive(Clone)]
-pub(crate) struct ResolvedUpload {
-    pub(crate) upload: Upload,
-    pub(crate) lease: Lease,
-}
-
 impl Upload {
-    /// Returns whether a completion has started.
-    fn is_completing(&self) -> bool {
-        self.metadata.upload.is_some()
-    }
-
     /// Returns which parts an object may reference: none, unless a completion has started.
     fn referenced_parts(&self) -> ReferencedParts {
         if self.is_completing() {
@@ -224,7 +202,7 @@ impl<'a> SetUploads<'a> {
         guard: &KeyGuard,
         wait_for: WaitFor,
     ) -> Result<UploadState, Error> {
-        let Some(resolved) = self.resolve(upload_loc, guard).await? else {
+        let Some(resolved) = recover_upload(self.set, upload_loc, guard).await? else {
             return Ok(UploadState::NotFound);
         };
         if resolved.upload.is_completing()
@@ -236,55 +214,6 @@ impl<'a> SetUploads<'a> {
             return Ok(UploadState::Completed(resolved));
         }
         Ok(UploadState::Open(resolved))
-    }
-
-    /// Returns whether `record_key` is a part whose files an object may reference, because its
-    /// upload is completing or closed. `guard` must hold the key's lock.
-    pub(crate) fn is_referenced_part(
-        self,
-        record_key: &'a RecordKey,
-        guard: &'a KeyGuard,
-    ) -> BoxFuture<'a, Result<bool, Error>> {
-        // Boxed because of recursion: the recovery of a part recovers its upload.
-        Box::pin(async move {
-            let Some(upload) = record_key.upload_of_part() else {
-                return Ok(false);
-            };
-            let upload_loc = UploadLocation::from_record_key(self.set.deployment, &upload);
-            let resolved = self
-                .resolve(&upload_loc.ok_or(Error::Damaged)?, guard)
-                .await?;
-            Ok(resolved.is_none_or(|resolved| resolved.upload.is_completing()))
-        })
-    }
-
-    /// Reads an upload's record. Returns `None` if it never existed or is closed.
-    async fn resolve(
-        self,
-        upload_loc: &UploadLocation,
-        guard: &KeyGuard,
-    ) -> Result<Option<ResolvedUpload>, Error> {
-        let loc = &upload_loc.upload;
-        let recovered = recover_key(
-            self.set,
-            guard,
-            &loc.record_key,
-            loc.slot,
-            VersionSelector::Latest,
-        )
-        .await?;
-        let Some(header) = recovered.history.current().map(|current| current.header) else {
-            return Ok(None);
-        };
-        let record = self
-            .set
-            .load_record(loc, &header, &recovered.responses)
-            .await?;
-        let metadata = ObjectMetadata::decode(&record.metadata)?;
-        Ok(Some(ResolvedUpload {
-            upload: Upload { header, metadata },
-            lease: recovered.lease,
-        }))
     }
 
     /// Returns the object version that the upload produced, if any.

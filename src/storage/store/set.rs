@@ -52,7 +52,6 @@ use crate::set::namespace::Namespace;
 use crate::set::position::Position;
 use crate::set::rows::Row;
 use crate::set::stragglers::Stragglers;
-use crate::shards::missing_shards_error;
 
 /// The drives of one slot in one namespace. It dereferences to the namespace, which has all other state.
 pub(crate) struct ErasureSet {
@@ -199,16 +198,6 @@ impl ErasureSet {
     /// Missing shards prove a loss only if this is false both before and after they are read.
     pub(crate) fn awaits_source(&self) -> bool {
         self.rows.with_row(self.slot, |row| row.awaits_source)
-    }
-
-    /// Returns a function that reports damaged data as unavailable unless the loss is proven. Call
-    /// this before the shards are read.
-    pub(crate) fn map_unproven_loss(self: &Arc<Self>) -> impl Fn(Error) -> Error + use<> {
-        let (set, awaited_source) = (Arc::clone(self), self.awaits_source());
-        move |error| match error {
-            Error::Damaged => missing_shards_error(awaited_source || set.awaits_source()),
-            error => error,
-        }
     }
 
     /// Returns the drives whose responses count toward the read quorum.

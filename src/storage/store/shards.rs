@@ -121,7 +121,7 @@ impl ExtentReader {
 
     /// Fails unless k drives have their shard file. Does not wait for the others.
     pub(crate) async fn check_readable(&self) -> Result<(), Error> {
-        let map_error = self.set.map_unproven_loss();
+        let map_error = map_unproven_loss(&self.set);
         let drive_indices = 0..self.geometry.drives();
         let mut states: FuturesUnordered<_> = drive_indices
             .map(|drive_index| self.check_file(drive_index))
@@ -307,6 +307,16 @@ pub(crate) fn rebuild(
         }
     }
     Ok(())
+}
+
+/// Returns a function that reports damaged data as unavailable unless the loss is proven. Call this
+/// before the shards are read.
+fn map_unproven_loss(set: &Arc<ErasureSet>) -> impl Fn(Error) -> Error + use<> {
+    let (set, awaited_source) = (Arc::clone(set), set.awaits_source());
+    move |error| match error {
+        Error::Damaged => missing_shards_error(awaited_source || set.awaits_source()),
+        error => error,
+    }
 }
 
 /// Returns the error for too few valid shards. If the state of any shard is `unknown`, the data is

@@ -13,8 +13,8 @@ use types::{DataLocation, RecordHeader, RecordKind, SequenceNumber, Slot, WriteS
 use crate::commit::CommitPayload;
 use crate::commit::enqueue::EntrySource;
 use crate::commit::reencode::{needs_reencoding, reencode_in_place};
+use crate::commit::upload::is_referenced_part;
 use crate::error::Error;
-use crate::multipart::SetUploads;
 use crate::protocol::heal::HealDepth;
 use crate::record::metadata::{Extent, ObjectMetadata};
 use crate::set::key_locks::KeyGuard;
@@ -58,10 +58,8 @@ pub(crate) async fn recommit(
             EntrySource::Carried(&entries),
         )
     };
-    let keeps_files = header.location == DataLocation::File
-        && SetUploads::new(set)
-            .is_referenced_part(record_key, guard)
-            .await?;
+    let keeps_files =
+        header.location == DataLocation::File && is_referenced_part(set, record_key, guard).await?;
     if needs_reencoding(set, header) && !keeps_files {
         commit(reencode_in_place(set, &key_ref, header).await?).await?;
         return Ok(());

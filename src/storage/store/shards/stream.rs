@@ -18,7 +18,7 @@ use crate::record::metadata::{Extent, ObjectMetadata};
 use crate::set::ErasureSet;
 use crate::set::position::Position;
 use crate::shards::offload::poll_on_thread;
-use crate::shards::{ExtentReader, ShardReaders, Verification, inline};
+use crate::shards::{ExtentReader, ShardReaders, Verification, inline, map_unproven_loss};
 
 /// How many stripes are read concurrently for one body, including the one that the client is
 /// waiting for.
@@ -153,7 +153,7 @@ impl StoredVersion {
         range: ByteRange,
         verification: Verification,
     ) -> impl Stream<Item = Result<Bytes, Error>> + Send {
-        let map_error = self.set.map_unproven_loss();
+        let map_error = map_unproven_loss(&self.set);
         let mut start = 0;
         let mut ranges = Vec::new();
         for extent in self.metadata.extents.clone() {

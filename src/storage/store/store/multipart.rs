@@ -11,8 +11,9 @@ use futures_util::stream::{self, StreamExt};
 use types::{BucketId, Etag, ObjectKey, RecordHeader, SequenceNumber, Timestamp};
 
 use crate::commit::rewrite::{fetch_record, first_extent};
+use crate::commit::upload::Upload;
 use crate::error::{Error, WriteError};
-use crate::multipart::{SetUploads, Upload};
+use crate::multipart::SetUploads;
 use crate::protocol::UNEXPECTED_MESSAGE;
 use crate::protocol::messages::{ForwardedResponse, KeyOp, StagedVersion};
 use crate::protocol::preconditions::Preconditions;

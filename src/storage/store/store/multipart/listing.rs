@@ -9,10 +9,10 @@ use quorum::ListDecision;
 use types::{BucketId, RecordHeader, SequenceNumber, Timestamp};
 
 use crate::commit::rewrite::fetch_record;
+use crate::commit::upload::Upload;
 use crate::error::Error;
 use crate::list::scan::QuorumScan;
 use crate::list::{CurrentView, prefix_end};
-use crate::multipart::Upload;
 use crate::record::location::UploadLocation;
 use crate::record::metadata::{MetadataDecodeError, ObjectMetadata};
 use crate::set::ErasureSet;
