@@ -90,7 +90,9 @@ def test_disabling_a_user_ends_uploads_downloads_and_streams(node):
         admin(node).user_disable(tenant.name)
         assert Response(upload).code == "InvalidAccessKeyId"
         wait_until("the download has ended", lambda: admission(node, "used", "requests") == 1)
-        assert all(len(read_until(response)) < 24 * MIB for response in responses)
+        # If an event arrives first, its stream ends normally and the connection stays open.
+        last_chunk = b"\r\n0\r\n\r\n"
+        assert all(len(read_until(response, last_chunk)) < 24 * MIB for response in responses)
         unrelated.sendall(b"x")
         assert Response(unrelated).status == 200
 
