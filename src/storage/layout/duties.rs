@@ -105,8 +105,9 @@ impl NodeView<'_> {
         due.map(|(at, target, _)| (at, target))
     }
 
-    /// Returns whether a merge between two online drives is in progress in a slot. Another merge
-    /// must wait for it, because starting one raises the slot's fence and makes the first fail.
+    /// Returns whether a merge between two online drives is in progress in a slot.
+    ///
+    /// A second merge must wait: starting it would raise the slot's fence and make the first fail.
     pub fn is_merging(&self, slot: Slot) -> bool {
         let is_online = |drive| self.health(drive) > DriveHealth::Offline;
         self.layout.rows.get(slot.index()).is_some_and(|row| {

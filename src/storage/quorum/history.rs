@@ -104,10 +104,11 @@ impl History {
         self.prev
     }
 
-    /// Like [`Self::prev`], for a record that creates `version`, possibly not for the first time.
+    /// Returns the `prev` for a record that creates `version`, or creates it again.
     ///
-    /// If that version is the newest, the record takes over its `prev`. Drives drop the record that
-    /// it replaces, which may be the only evidence that an interrupted write is void.
+    /// This is [`Self::prev`], unless `version` is already the newest version and is not a blind
+    /// put. The new record then inherits the `prev` of the record that it replaces, because drives
+    /// drop that record and it may be the only evidence that an interrupted write is void.
     pub fn prev_for(&self, version: VersionId) -> Option<SequenceNumber> {
         let prev = self.prev?;
         let mut headers = self.versions.iter().map(|decided| &decided.header);

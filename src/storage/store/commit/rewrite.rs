@@ -34,8 +34,8 @@ const PART_CHECK_CONCURRENCY: usize = 16;
 /// record from an intermediate leaseholder that had considered it void, and that record could still
 /// be completed after this one was served (counterexample 14).
 ///
-/// A part that an object may reference keeps its files, even if too few drives are healthy for their
-/// geometry. A drive that lacks the object's record would otherwise delete them.
+/// A part that an object may reference keeps its files, even if too few drives are healthy for
+/// their geometry. A drive that lacks the object's record would otherwise delete them.
 pub(crate) async fn recommit(
     set: &Arc<ErasureSet>,
     guard: &KeyGuard,

@@ -38,7 +38,13 @@ pub(crate) struct ResolvedUpload {
     pub(crate) lease: Lease,
 }
 
-/// Reads an upload's record. Returns `None` if it never existed or is closed.
+/// Reads an upload's record with a recovery read, which completes an interrupted change of it.
+///
+/// Returns `None` if the upload never existed or is closed. `guard` must hold the key's lock.
+///
+/// # Errors
+///
+/// Fails like [`recover_key`], or if the record cannot be loaded and decoded.
 pub(crate) async fn recover_upload(
     set: &Arc<ErasureSet>,
     upload_loc: &UploadLocation,
@@ -58,8 +64,13 @@ pub(crate) async fn recover_upload(
     }))
 }
 
-/// Returns whether `record_key` is a part whose files an object may reference, because its upload is
-/// completing or closed. `guard` must hold the key's lock.
+/// Returns whether `record_key` is a part whose shard files an object may reference.
+///
+/// This is the case once its upload is completing or closed. `guard` must hold the key's lock.
+///
+/// # Errors
+///
+/// Fails like [`recover_upload`], or with [`Error::Damaged`] if the upload's key is malformed.
 pub(super) fn is_referenced_part<'a>(
     set: &'a Arc<ErasureSet>,
     record_key: &'a RecordKey,

@@ -313,8 +313,9 @@ impl Workload {
         }
     }
 
-    /// Reads the tags and the body of a version. It sends one request, because an interrupted write
-    /// could take effect between two.
+    /// Reads the tags and the body of a version with a single request.
+    ///
+    /// Separate requests could see different objects, if an interrupted write completed in between.
     async fn get(&self, key: usize, version: Option<VersionId>) -> Result<Option<Object>, String> {
         let read = async {
             let client = self.connect()?;

@@ -385,7 +385,7 @@ impl Client {
         Ok(Some(seen))
     }
 
-    /// Like [`Self::read_tagged_body`], without the tags.
+    /// Reads the body of one version. See [`Self::read_tagged_body`] for the retries.
     pub(crate) async fn read_body(
         &self,
         key: usize,
