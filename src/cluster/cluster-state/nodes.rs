@@ -69,6 +69,15 @@ impl State {
         })
     }
 
+    /// Whether all drives that a node had in use were given up while they were offline.
+    pub(crate) fn is_node_lost(&self, node: u64) -> bool {
+        let drives = self.drives_of(node).map(|(_, drive)| drive);
+        let mut used = drives
+            .filter(|drive| matches!(drive.role, DriveRole::Active | DriveRole::Witness))
+            .peekable();
+        used.peek().is_some() && used.all(|drive| drive.is_lost)
+    }
+
     /// Whether `command` would remove all remaining drives of a node, and so the node.
     pub(crate) fn is_node_removed_by(&self, node: u64, command: &Command) -> bool {
         let Command::ChangeDrives {

@@ -25,6 +25,8 @@ use crate::transport::PeerRaftStatus;
 /// Maximum number of voters; the other nodes are learners. More voters would slow down commits and
 /// add little safety.
 const VOTERS_MAX: usize = 7;
+/// The fewest voters that keep a majority when one of them fails.
+const FAULT_TOLERANT_VOTERS_MIN: usize = 3;
 /// Timeout of a status request.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long an empty node leaves the bootstrap to each one with a lower number. Concurrent
@@ -132,14 +134,14 @@ impl ClusterState {
     }
 
     /// Returns the nodes selected by `include` that may be voters, best first. Nodes that have only
-    /// draining drives are skipped, because they may be removed.
+    /// draining drives are skipped, because they may be removed, and so are lost nodes.
     fn voter_candidates(&self, include: impl Fn(&u64) -> bool) -> Vec<u64> {
         let state = self.view();
         let nodes = self.nodes();
         let eligible = nodes
             .iter()
             .filter(|(number, _)| include(number) && !state.is_node_transient(**number));
-        let ranked = rank_candidates(eligible);
+        let ranked = without_lost(rank_candidates(eligible), |node| state.is_node_lost(node));
         let labeled = |node: &u64| (*node, state.node_labels(*node).cloned().unwrap_or_default());
         let labeled = Vec::from_iter(ranked.iter().map(labeled));
         let eligible = if labeled
@@ -352,6 +354,17 @@ fn rank_candidates<'a>(nodes: impl Iterator<Item = (&'a u64, &'a NodeConfig)>) -
     ranked.into_iter().map(|(_, node)| node).collect()
 }
 
+/// Drops the candidates whose data is rebuilt elsewhere, so that they no longer count as failed
+/// voters. If too few others remain, they keep their votes: their return could restore a majority.
+fn without_lost(candidates: Vec<u64>, is_lost: impl Fn(u64) -> bool) -> Vec<u64> {
+    let remaining = Vec::from_iter(candidates.iter().copied().filter(|node| !is_lost(*node)));
+    if remaining.len() >= FAULT_TOLERANT_VOTERS_MIN {
+        remaining
+    } else {
+        candidates
+    }
+}
+
 /// Reorders ranked candidates so that zones alternate, and racks within each zone.
 ///
 /// With three or more zones, or else racks, it then drops candidates until none of these domains
@@ -451,6 +464,12 @@ mod tests {
         let next = next_voters(&voters, &[1, 3], |_| true);
         assert!(has_live_majority(&voters, |node| *node != 3));
         assert!(!has_live_majority(&next, |node| *node != 3));
+    }
+
+    #[test]
+    fn lost_nodes_are_no_candidates_if_three_others_remain() {
+        assert_eq!(without_lost(vec![1, 2, 3, 4], |node| node == 2), [1, 3, 4]);
+        assert_eq!(without_lost(vec![1, 2, 3], |node| node == 2), [1, 2, 3]);
     }
 
     #[test]
