@@ -228,6 +228,38 @@ def test_witness_votes_without_storing_objects():
         first.bucket()
 
 
+def test_running_witness_is_removed_only_after_a_confirmed_drain():
+    with Lab(2, 1) as lab:
+        first = lab.start().nodes[0]
+        witness = lab.new_node(1)
+        layout.run(first, "add", "--witness", *witness.urls())
+        witness.start()
+        wait_for_voters(lab, *lab.nodes)
+        layout.wait_until_online(first)
+        with pytest.raises(AssertionError, match="is in use; drain it"):
+            layout.run(first, "remove", witness.address)
+        with pytest.raises(AssertionError, match="lowers fault tolerance"):
+            layout.apply(first, "--drain", witness.address)
+        drain(first, *witness.urls())
+        layout.run(first, "remove", witness.address)
+        assert_exits_as_removed(witness)
+        first.bucket()
+
+
+def test_writes_survive_another_node_failure_after_reprotection():
+    with narrow_lab(4, 1, 3) as lab:
+        first, second, third, lost = lab.start().nodes
+        stored = fill(first, 5)
+        layout.admin_command(first, "config", "set", "reprotect", "node_delay=1s")
+        lost.kill()
+        wait_for_voters(lab, first, second, third)
+        layout.wait_until_settled(first)
+        third.kill()
+        assert_serves(first, stored)
+        lab.start(third, lost)
+        wait_for_voters(lab, *lab.nodes)
+
+
 def test_restore_on_a_node_that_missed_an_addition_keeps_the_added_node():
     with Lab(3, 1) as lab:
         first, _, stale = lab.start().nodes

@@ -241,3 +241,28 @@ def test_removed_drive_without_a_successor_is_reported_with_a_remedy():
         layout.run(first, "remove", "--force", destroyed.address)
         layout.wait_for_reason(first, "2048 positions of removed drives have no drive")
         assert any("lower than shown" in text for text in layout.run(first, "plan", "--width", 4)["warnings"])
+
+
+def test_drain_that_needs_the_shards_of_offline_drives_names_them():
+    with Lab(1, 6) as lab:
+        [node] = lab.nodes
+        node.variables["SARSEN_ERASURE_SET_DRIVE_COUNT"] = "6"
+        layout.admin_command(node.start(), "config", "set", "storage_class", "standard=EC:1")
+        stored, gone = fill(node, 5), node.drives[:2]
+        layout.add_drives(node, 2)
+        layout.admin_command(node, "config", "set", "storage_class", "standard=EC:3")
+        for drive in gone:
+            drive.rename(drive.with_name(f"gone-{drive.name}"))
+            drive.touch()
+        wait_until("the drives are offline", lambda: not any(layout.drives(node)[str(one)]["online"] for one in gone))
+        wait_until("the spares are used", lambda: try_to_drain(node, gone), 60)
+        wait_until("the drain is blocked", lambda: f"{gone[0]} may have" in str(layout.status(node)["waitingFor"]), 60)
+        assert "etaSeconds" not in layout.status(node)
+        with pytest.raises(AssertionError, match="is still being drained"):
+            layout.run(node, "remove", *gone)
+        for drive in gone:
+            drive.unlink()
+            drive.with_name(f"gone-{drive.name}").rename(drive)
+        layout.wait_until_online(node)
+        wait_until("the moves are complete", lambda: not layout.status(node)["pendingMoves"], 240)
+        verify(node, *stored, "after the drives have returned")

@@ -56,13 +56,18 @@ pub(crate) fn resolve_removal(
     }
     let numbers = resolve_targets(targets, drives)?;
     for drive in numbers.iter().filter_map(|number| drives.get(number)) {
-        let is_unneeded = drive.safe_to_unplug || matches!(&*drive.role, "spare" | "witness");
+        let is_unneeded = drive.safe_to_unplug
+            || drive.role == "spare"
+            || drive.role == "witness" && !drive.online;
         let problem = match (force, drive.online) {
             (true, false) => continue,
             (true, true) => {
                 "is online, and --force is only for destroyed hardware; drain it instead"
             }
             (false, _) if is_unneeded => continue,
+            (false, _) if drive.role == "draining" => {
+                "is still being drained; `sarsen admin layout status` shows what that waits for"
+            }
             (false, true) => "is in use; drain it, and wait until it is safe to unplug",
             (false, false) => {
                 "may still be needed; drain it, or pass --force if it is destroyed, which \
@@ -184,8 +189,14 @@ pub(crate) fn describe_plan(
         warnings.push(format!(
             "this plan lowers fault tolerance: {new} instead of {old} drives may fail"
         ));
-    } else if preview.lowers_tolerance() {
+    } else if preview.lowers_row_tolerance() {
         warnings.push("this plan lowers fault tolerance".to_owned());
+    }
+    if preview.drains_witness() {
+        warnings.push(
+            "this plan ends the vote of a witness, so the Raft majority may survive fewer failures"
+                .to_owned(),
+        );
     }
     let is_gone = |at: &u16| drives.get(at).is_none_or(|drive| drive.lost);
     if (0..)
@@ -292,6 +303,17 @@ pub(crate) fn nodes_needed_to_seal(layout: &Layout) -> BTreeSet<u64> {
     nodes
 }
 
+/// Returns the given-up drives whose shards a rebuild has not received. If it finds an unreadable
+/// version, it waits for them.
+pub(crate) fn unmerged_sources(layout: &Layout) -> BTreeSet<u16> {
+    let arrivals = layout.rows.iter().flat_map(|row| row.arrivals.values());
+    arrivals
+        .filter(|arrival| arrival.phase == ArrivalPhase::Rebuilding)
+        .flat_map(|arrival| &arrival.sources)
+        .filter_map(|(drive, is_merged)| (!is_merged).then_some(*drive))
+        .collect()
+}
+
 /// Returns the draining drives that a slot still needs.
 pub(crate) fn unfinished_drains(layout: &Layout) -> BTreeSet<u16> {
     layout
@@ -380,6 +402,9 @@ mod tests {
             ("drained", true, false, [false, false]),
             ("drained", true, true, [true, false]),
             ("spare", true, false, [true, false]),
+            ("draining", false, false, [false, true]),
+            ("witness", true, false, [false, false]),
+            ("witness", false, false, [true, true]),
         ] {
             let drive = LayoutDrive {
                 endpoint: "/d".into(),

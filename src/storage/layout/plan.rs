@@ -15,6 +15,10 @@ use crate::width::WidthChange;
 
 /// Automatic re-protection fills no drive beyond this share of its capacity.
 const REPAIR_FILL_PERCENT: u64 = 90;
+/// The share of its capacity that an operator's plan leaves free on a drive that receives data.
+const HEADROOM_PERCENT: u64 = 5;
+/// The least such headroom in bytes, up to half of the drive. Its log and reserve grow as it fills.
+const HEADROOM_MIN: u64 = 128 << 20;
 
 /// Measurements of a deployment.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -65,6 +69,8 @@ pub struct Summary {
     pub tolerance: [Tolerance; 3],
     /// The number of positions on each drive.
     pub positions: Vec<usize>,
+    /// The number of witness drives that are online.
+    pub witnesses: usize,
 }
 
 /// The effect of [`Edits`].
@@ -83,6 +89,16 @@ pub struct Preview {
 impl Preview {
     /// Returns whether fewer drives, nodes, racks or zones may fail afterwards.
     pub fn lowers_tolerance(&self) -> bool {
+        self.lowers_row_tolerance() || self.drains_witness()
+    }
+
+    /// Returns whether a witness loses its Raft vote, which exists only to add fault tolerance.
+    pub fn drains_witness(&self) -> bool {
+        self.after.witnesses < self.before.witnesses
+    }
+
+    /// Like [`Self::lowers_tolerance`], but only for the quorums of objects.
+    pub fn lowers_row_tolerance(&self) -> bool {
         let mut levels = self.before.tolerance.iter().zip(self.after.tolerance);
         self.after.geometry.parity() < self.before.geometry.parity()
             || levels
@@ -169,6 +185,40 @@ impl Facts {
     }
 }
 
+/// The bytes of the shards on a drive, and the bytes that they may use.
+#[derive(Debug, Clone, Copy)]
+struct Fill {
+    stored: u64,
+    capacity: u64,
+}
+
+impl Fill {
+    fn has_headroom(self) -> bool {
+        let least = HEADROOM_MIN.min(self.capacity / 2);
+        self.stored <= self.capacity - least.max(self.capacity / 100 * HEADROOM_PERCENT)
+    }
+
+    fn is_fuller_than(self, other: Self) -> bool {
+        u128::from(self.stored) * u128::from(other.capacity)
+            > u128::from(other.stored) * u128::from(self.capacity)
+    }
+}
+
+/// Fails if a plan brings a drive close to full, which would stop the writes to its rows.
+///
+/// A drive may become as full as the fullest one was, so that a full deployment can still grow.
+fn check_headroom(
+    before: &BTreeMap<u16, Fill>,
+    after: &BTreeMap<u16, Fill>,
+) -> Result<(), PlanError> {
+    let overfilled = after.iter().find(|(_, fill)| {
+        !fill.has_headroom() && before.values().all(|old| fill.is_fuller_than(*old))
+    });
+    overfilled.map_or(Ok(()), |(drive, _)| {
+        Err(PlanError::NoSpace((*drive).into()))
+    })
+}
+
 impl Layout {
     /// Plans `edits`, and fills all online drives in proportion to their size.
     ///
@@ -212,7 +262,7 @@ impl Layout {
         let limits =
             DomainLimits::for_drives(facts.geometry, &specs).ok_or(PlanError::TooFewDrives)?;
         let preview = self.preview_moves(next.clone(), &specs, limits, facts)?;
-        if !preview.lowers_tolerance() {
+        if !preview.lowers_row_tolerance() {
             return Ok(preview);
         }
         // The default limits protect against one failure. Keep a higher tolerance if the hardware allows it.
@@ -222,7 +272,7 @@ impl Layout {
         }));
         let preserving = self.preview_moves(next, &specs, stricter, facts).ok();
         Ok(preserving
-            .filter(|other| !other.lowers_tolerance())
+            .filter(|other| !other.lowers_row_tolerance())
             .unwrap_or(preview))
     }
 
@@ -242,6 +292,7 @@ impl Layout {
                 }
             }
         }
+        check_headroom(&self.fills(facts), &next.fills(facts))?;
         Ok(Preview {
             progress: schedule.progress,
             change: LayoutChange::Schedule(schedule),
@@ -294,6 +345,7 @@ impl Layout {
             // Slots on the same drives then share one row.
             row.drives.sort_unstable();
         }
+        check_headroom(&self.fills(facts), &next.fills(&recoded))?;
         let progress = Progress {
             started_ms: facts.now_ms,
             moves: 0,
@@ -337,7 +389,38 @@ impl Layout {
             tolerance: DomainLevel::ALL
                 .map(|level| Tolerance::of_rows(*geometry, drives, rows, level)),
             positions: self.position_counts(),
+            witnesses: self
+                .present_drives()
+                .filter(|(drive, entry)| {
+                    entry.role == DriveRole::Witness && facts.is_online(*drive)
+                })
+                .count(),
         }
+    }
+
+    /// Returns the fill of each drive whose size is known.
+    fn fills(&self, facts: &Facts) -> BTreeMap<u16, Fill> {
+        let known = (0..)
+            .zip(&facts.drives)
+            .filter(|(_, drive)| drive.capacity > 0);
+        let mut fills = BTreeMap::from_iter(known.map(|(number, drive)| {
+            let capacity = drive.capacity;
+            (
+                number,
+                Fill {
+                    stored: 0,
+                    capacity,
+                },
+            )
+        }));
+        for (row, bytes) in self.rows.iter().zip(&facts.shard_bytes) {
+            for drive in &row.drives {
+                fills
+                    .entry(*drive)
+                    .and_modify(|fill| fill.stored = fill.stored.saturating_add(*bytes));
+            }
+        }
+        fills
     }
 
     /// Returns whether [`Self::plan_repair`] may have work. It needs no capacities or sizes.

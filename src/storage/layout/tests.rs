@@ -539,6 +539,40 @@ fn preview_reports_lower_tolerance_and_refuses_what_does_not_fit() {
 }
 
 #[test]
+fn plan_must_leave_headroom_unless_it_relieves_fuller_drives() {
+    // Four drives at 2+1, of which three remain. Each of those stores a shard of every slot.
+    let drain = |capacity: u64, stored: u64, geometry| {
+        let mut deployment = Deployment::new(4, 1, (2, 1));
+        deployment
+            .facts
+            .drives
+            .fill(DriveFacts { capacity, ..ONLINE });
+        deployment.facts.shard_bytes.fill(stored / 1024);
+        let edits = Edits {
+            drain: [0].into(),
+            geometry,
+            ..Edits::default()
+        };
+        deployment.layout.preview(&edits, &deployment.facts).err()
+    };
+    let is_refused = |error| matches!(error, Some(PreviewError::Plan(PlanError::NoSpace(_))));
+    assert_eq!(drain(100 << 30, 94 << 30, None), None);
+    assert!(is_refused(drain(100 << 30, 96 << 30, None)));
+    assert_eq!(drain(500 << 20, 360 << 20, None), None);
+    assert!(is_refused(drain(500 << 20, 400 << 20, None)));
+    let mirrored = Geometry::new(1, 1).ok();
+    assert_eq!(drain(100 << 30, 70 << 30, mirrored), None);
+    assert!(is_refused(drain(100 << 30, 73 << 30, mirrored)));
+
+    let mut full = Deployment::new(3, 1, (2, 1));
+    full.facts.shard_bytes.fill(ONLINE.capacity / 1024);
+    full.add(3, 1);
+    full.facts.drives[3].capacity /= 20;
+    let preview = full.layout.preview(&Edits::default(), &full.facts);
+    assert!(preview.unwrap().progress.moves > 0);
+}
+
+#[test]
 fn labels_spread_rows_over_racks_and_a_rack_outage_is_not_repaired() {
     let mut deployment = Deployment::new(6, 1, (2, 1));
     let label = |node| {

@@ -29,6 +29,7 @@ use super::heal::count_damaged;
 use crate::layout_admin::{
     Drives, describe_error, describe_plan, drives_needed_by_moves, estimate_seconds_left,
     is_settled, nodes_needed_to_seal, offline_spares, parse_labels, resolve_edits, resolve_removal,
+    unmerged_sources,
 };
 use crate::node_admin::from_document;
 use crate::width_admin::{WidthPlanner, fits_rows};
@@ -351,6 +352,7 @@ fn list_delays(drives: &Drives, admin: &ClusterAdmin, state: &State) -> Vec<Stri
     let pinned = pinned_drives(&admin.node);
     let without_log = nodes_without_raft_log(&admin.node);
     let needed = drives_needed_by_moves(layout);
+    let (sources, has_damage) = (unmerged_sources(layout), count_damaged(admin) > 0);
     if !needed.is_empty() && state.jobs.controls.paused.contains(&JobKind::Relocation) {
         delays.push(
             "the relocation job is paused; run `sarsen admin jobs resume ALIAS relocation`"
@@ -365,6 +367,10 @@ fn list_delays(drives: &Drives, admin: &ClusterAdmin, state: &State) -> Vec<Stri
                 "is offline, and maintenance suspends re-protection; finish the update, restart or \
                  node drain"
             }
+            _ if has_damage && !drive.online && sources.contains(&number) => {
+                "may have the missing shards of unreadable object versions; bring it back, or see \
+                 `sarsen admin damage list`"
+            }
             _ if drive.lost && !drive.online && without_log.contains(&entry.node) => {
                 "held its node's copy of the cluster state, so that node cannot vote until its data \
                  has moved and the node has restarted on its other drives"
@@ -377,6 +383,9 @@ fn list_delays(drives: &Drives, admin: &ClusterAdmin, state: &State) -> Vec<Stri
                 )
             ),
             _ if !needed.contains(&number) => continue,
+            None | Some(Status::Offline(_)) if entry.role == DriveRole::Draining => {
+                "is offline; bring it back, or repeat `apply --drain` to rebuild its data"
+            }
             None | Some(Status::Offline(_)) => "is offline; bring it back, replace it, or drain it",
             Some(Status::Rebuilding) => "is being rebuilt; moves continue afterwards",
             Some(Status::ReadOnly) => "is read-only; repair, replace or drain it",

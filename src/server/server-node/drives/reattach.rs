@@ -430,7 +430,7 @@ impl DriveMonitor {
             .iter()
             .any(|group| group.awaits_plan && group.width > 1);
         let standalone = self.cluster_state.view().layout.width == 1 && !is_widening;
-        tracing::warn!(path = %path.display(), "formatting a replacement drive");
+        tracing::warn!(path = %path.display(), "formatting an empty drive");
         probe.formatted = Some(identity.clone());
         let new_identity = identity.clone();
         let secret = self.topology.options.secret.clone();

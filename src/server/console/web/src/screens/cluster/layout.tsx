@@ -169,7 +169,8 @@ function DriveStatus({ drive }: { drive: LayoutDrive }) {
 function DriveMenu({ drive }: { drive: LayoutDrive }) {
   const { endpoint, node } = drive;
   const isDraining = drive.role === "draining" || drive.role === "drained";
-  const isUnneeded = drive.safeToUnplug || drive.role === "spare" || drive.role === "witness";
+  const isUnneeded =
+    drive.safeToUnplug || drive.role === "spare" || (drive.role === "witness" && !drive.online);
   const plan = (edits: { drain?: string; undrain?: string }) => () =>
     openDialog(<PlanDialog {...edits} />);
   const remove = (force: boolean) => () =>
