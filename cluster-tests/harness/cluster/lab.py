@@ -137,7 +137,7 @@ class Node(Endpoint):
         self.spawn()
         wait_until(f"{self} serves requests", is_serving, READY_SECONDS)
 
-    def wait(self):
+    def wait(self, seconds=READY_SECONDS):
         """Waits until the readiness probe succeeds."""
 
         def ready():
@@ -145,7 +145,7 @@ class Node(Endpoint):
                 raise AssertionError(f"{self} exited: {self.log.read_text()[-2000:]}")
             return self.is_ready()
 
-        wait_until(f"{self} is ready", ready, READY_SECONDS)
+        wait_until(f"{self} is ready", ready, seconds)
         return self
 
     def is_alive(self):
@@ -269,13 +269,13 @@ class Lab:
         """Returns all drive URLs, interleaved so that every erasure set spans all nodes."""
         return [url for urls in zip(*(node.urls() for node in self.nodes)) for url in urls]
 
-    def start(self, *nodes):
+    def start(self, *nodes, seconds=READY_SECONDS):
         """Starts the given nodes (default: all) concurrently and waits until they are ready."""
         nodes = nodes or self.nodes
         for node in nodes:
             node.spawn()
         for node in nodes:
-            node.wait()
+            node.wait(seconds)
         return self
 
     def others(self, *nodes):

@@ -212,7 +212,8 @@ def test_one_drive_grows_to_five_nodes_and_shrinks_to_four_under_load_and_kills(
 def test_seventeen_nodes_start_and_serve():
     """Runs alone: on a busy machine, so many nodes miss the fixed deadlines of Raft."""
     with Lab(17, 1) as lab:
-        first, *_, last = lab.start().nodes
+        # Every pair of nodes exchanges the secret, which takes a development build a minute on two cores.
+        first, *_, last = lab.start(seconds=180).nodes
         for node in first, last:
             layout.wait_until_online(node)
         verify(last, *fill(first, 10), "through another node")
