@@ -354,8 +354,10 @@ fn rank_candidates<'a>(nodes: impl Iterator<Item = (&'a u64, &'a NodeConfig)>) -
     ranked.into_iter().map(|(_, node)| node).collect()
 }
 
-/// Drops the candidates whose data is rebuilt elsewhere, so that they no longer count as failed
-/// voters. If too few others remain, they keep their votes: their return could restore a majority.
+/// Removes lost nodes from the candidates, so that they no longer count as failed voters.
+///
+/// Returns all candidates if fewer than [`FAULT_TOLERANT_VOTERS_MIN`] would remain. The return of
+/// a lost node can then still restore a majority.
 fn without_lost(candidates: Vec<u64>, is_lost: impl Fn(u64) -> bool) -> Vec<u64> {
     let remaining = Vec::from_iter(candidates.iter().copied().filter(|node| !is_lost(*node)));
     if remaining.len() >= FAULT_TOLERANT_VOTERS_MIN {

@@ -303,8 +303,9 @@ pub(crate) fn nodes_needed_to_seal(layout: &Layout) -> BTreeSet<u64> {
     nodes
 }
 
-/// Returns the given-up drives whose shards a rebuild has not received. If it finds an unreadable
-/// version, it waits for them.
+/// Returns the former drives of rebuilding positions whose shards have not been merged yet.
+///
+/// A rebuild that finds an unreadable version waits until these drives return or are removed.
 pub(crate) fn unmerged_sources(layout: &Layout) -> BTreeSet<u16> {
     let arrivals = layout.rows.iter().flat_map(|row| row.arrivals.values());
     arrivals

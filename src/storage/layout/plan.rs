@@ -17,7 +17,8 @@ use crate::width::WidthChange;
 const REPAIR_FILL_PERCENT: u64 = 90;
 /// The share of its capacity that an operator's plan leaves free on a drive that receives data.
 const HEADROOM_PERCENT: u64 = 5;
-/// The least such headroom in bytes, up to half of the drive. Its log and reserve grow as it fills.
+/// The minimum headroom in bytes, capped at half of a drive's capacity. It covers the drive's log
+/// and reserve, which grow as the drive fills.
 const HEADROOM_MIN: u64 = 128 << 20;
 
 /// Measurements of a deployment.
@@ -92,12 +93,14 @@ impl Preview {
         self.lowers_row_tolerance() || self.drains_witness()
     }
 
-    /// Returns whether a witness loses its Raft vote, which exists only to add fault tolerance.
+    /// Returns whether the plan drains an online witness, which then loses its Raft vote.
     pub fn drains_witness(&self) -> bool {
         self.after.witnesses < self.before.witnesses
     }
 
-    /// Like [`Self::lowers_tolerance`], but only for the quorums of objects.
+    /// Returns whether the read or write quorum of objects survives fewer failures afterwards.
+    ///
+    /// Unlike [`Self::lowers_tolerance`], this ignores witnesses.
     pub fn lowers_row_tolerance(&self) -> bool {
         let mut levels = self.before.tolerance.iter().zip(self.after.tolerance);
         self.after.geometry.parity() < self.before.geometry.parity()
@@ -398,7 +401,9 @@ impl Layout {
         }
     }
 
-    /// Returns the fill of each drive whose size is known.
+    /// Returns the stored shard bytes and the capacity of each drive, by drive number.
+    ///
+    /// Drives of unknown capacity are omitted.
     fn fills(&self, facts: &Facts) -> BTreeMap<u16, Fill> {
         let known = (0..)
             .zip(&facts.drives)
