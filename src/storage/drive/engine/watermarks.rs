@@ -61,10 +61,11 @@ impl Watermarks {
 
     /// Applies a floor and drops the watermarks below it. Returns `true` if the floor advanced.
     pub(super) fn raise_floor(&mut self, slot: Slot, epoch: Epoch) -> bool {
-        let slot = self.slots.entry(slot).or_default();
-        if epoch <= slot.floor {
+        let floor = self.slots.get(&slot).map(|marks| marks.floor);
+        if epoch <= floor.unwrap_or_default() {
             return false;
         }
+        let slot = self.slots.entry(slot).or_default();
         slot.floor = epoch;
         slot.epochs = slot.epochs.split_off(&epoch);
         true
@@ -160,6 +161,13 @@ mod tests {
             marks.record_peer(drive, position);
         }
         assert_eq!(known_positions(marks.peers()), [(33, 4), (2, 6)]);
+    }
+
+    #[test]
+    fn floor_of_zero_leaves_the_watermarks_unchanged() {
+        let mut marks = Watermarks::default();
+        assert!(!marks.raise_floor(Slot::new(3), Epoch::default()));
+        assert_eq!(marks, Watermarks::default());
     }
 
     #[test]
