@@ -9,7 +9,7 @@ use crate::history::{
 };
 use crate::mutants::{ProtocolRule, is_rule_disabled};
 use crate::responses::{MergedRecord, QuorumResponses, VersionSelector};
-use crate::undecidable::is_unconfirmed_predecessor;
+use crate::undecidable::{is_unconfirmed_predecessor, predecessor};
 use crate::write_policy::is_write_quorum;
 
 /// The leaseholder's next step after a fenced read.
@@ -93,14 +93,12 @@ fn decide(
         Ok(records) => records,
         Err(seq) => return RecoveryDecision::Conflict(seq),
     };
-    // Readers may have seen a version without its unconfirmed predecessor. Completing that would
-    // insert it into their history, so every drive first gets the chance to prove it void.
+    // Readers may have seen later versions without this one. Completing it would insert it into
+    // their history, so every drive first gets the chance to prove it void.
     let can_recommit = |record: &MergedRecord| {
-        let precedes =
-            |other: &MergedRecord| is_unconfirmed_predecessor(&record.header, &other.header);
         let may_be_void =
             !responses.pending().is_empty() || never_committed(responses, selector, record);
-        can_recommit(record) && !(may_be_void && records.iter().any(precedes))
+        can_recommit(record) && !(may_be_void && may_have_been_skipped(&record.header, &records))
     };
     let mut states = classify(&records);
     for (record, state) in records.iter().zip(&mut states) {
@@ -140,6 +138,19 @@ fn decide(
         return RecoveryDecision::ReadAllVersions;
     }
     RecoveryDecision::Decided(to_history(selector, &records, &states, versions))
+}
+
+/// Returns whether later versions exist, but none of them shows if the version of `header`
+/// committed.
+///
+/// Either its successor was written while it was undecidable, or the drives have dropped the record
+/// of its successor, because that version was created again (counterexample 28).
+fn may_have_been_skipped(header: &RecordHeader, records: &[MergedRecord]) -> bool {
+    let others = || records.iter().map(|record| &record.header);
+    let has_lost_successor = header.seq == header.created_seq
+        && others().any(|other| predecessor(other) > header.created_seq)
+        && others().all(|other| other.prev != header.created_seq);
+    has_lost_successor || others().any(|other| is_unconfirmed_predecessor(header, other))
 }
 
 /// Returns the history that consists of the decided `versions`.
@@ -570,13 +581,14 @@ mod tests {
     #[test]
     fn counterexample_26_superseded_record_is_not_recommitted_for_a_conflict() {
         // The first drive has an interrupted write and the null version that skipped it. It then
-        // missed two overwrites of the null version.
+        // missed two overwrites of the null version. The third drive could prove both void.
         let first = marked(versioned(1, 2).at(1));
         let interrupted = versioned(1, 2).after(5, 1);
         let superseded = null(1, 2).after(7, 1);
         let outdated = [unmarked(superseded), unmarked(interrupted), first];
         let current = [marked(null(1, 2).after(9, 8)), first];
-        let responses = votes(&[Some(&outdated), Some(&current), Some(&current)]);
+        let mut responses = votes(&[Some(&outdated), Some(&current), None]);
+        responses.add_failure(2);
         assert_eq!(
             decide_recovery(&responses, VersionSelector::All),
             recommit(interrupted, &[0])
@@ -653,6 +665,37 @@ mod tests {
         assert_eq!(prev_for_null(&[newer, replaced, first]), seq_at(5));
         // The `prev` of a blind put would make its successor one too.
         assert_eq!(prev_for_null(&[null(1, 2).at(3), first]), seq_at(3));
+    }
+
+    #[test]
+    fn counterexample_28_skipped_version_is_completed_only_if_it_may_have_committed() {
+        // A null version was created at 5 and skipped `failed`. The one at 9 has replaced it.
+        let first = marked(versioned(2, 2).at(1));
+        let failed = versioned(2, 2).after(3, 1);
+        let later = [null(2, 2).after(9, 7), versioned(2, 2).after(7, 5)].map(marked);
+        let has = [later[0], later[1], unmarked(failed), first];
+        let lacks = [later[0], later[1], first];
+        let decide = |responses| decide_recovery(responses, VersionSelector::All);
+
+        let complete = votes(&[Some(&has), Some(&has), Some(&lacks), Some(&lacks)]);
+        assert_eq!(history(decide(&complete)).void, [failed]);
+        let pending = votes(&[Some(&has), Some(&has), Some(&lacks), None]);
+        assert_eq!(decide(&pending), RecoveryDecision::Wait);
+        let mut offline = pending.clone();
+        offline.add_failure(3);
+        assert_eq!(decide(&offline), recommit(failed, &[0, 1]));
+    }
+
+    #[test]
+    fn version_named_as_prev_is_completed_although_drives_have_lost_it() {
+        let oldest = versioned(2, 2).at(1);
+        let later = [versioned(2, 2).after(5, 3), versioned(2, 2).after(3, 1)].map(unmarked);
+        let all = [later[0], later[1], unmarked(oldest)];
+        let responses = votes(&[Some(&all), Some(&all[2..]), Some(&[]), Some(&[])]);
+        assert_eq!(
+            decide_recovery(&responses, VersionSelector::All),
+            recommit(oldest, &[0, 1])
+        );
     }
 
     #[test]
