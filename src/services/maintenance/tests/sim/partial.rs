@@ -137,6 +137,8 @@ pub(crate) async fn run(world: &Arc<World>, plan: PartialPlan) -> Result<(), Str
     world.clear_faults();
     clients.join_all().await;
     oracles::check_healed(world).await?;
+    // A write that is in flight when its lease returns to the node can fail (commit rule 9).
+    node_loss::wait_for_leases(world, all.len()).await?;
     workload.use_nodes(&all);
     workload.check_availability(0..KEYS).await?;
     create_bucket(world, victim, "after").await
