@@ -695,7 +695,8 @@ impl HealTarget<'_> {
             for batch in collectable.chunks(TOMBSTONE_BATCH_LEN) {
                 if self.discard_on(lease.fence, &all, &batch.concat()).await < all.len() {
                     // The next heal finds the remaining copies void, or replicates and collects
-                    // them again.
+                    // them again. The key is listed because a heal watermark may cover them.
+                    self.set.unhealed.mark_suspected(&self.key_ref.record_key);
                     report.clean = false;
                     return false;
                 }

@@ -24,7 +24,8 @@ const MAX_CHECKPOINT_LEN: usize = 32 << 10;
 /// The reason why a key is listed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum UnhealedState {
-    /// A read found a bad shard, and heal has not checked all drives since.
+    /// A read found a bad shard, or a tombstone collection missed a drive. Heal has not checked all
+    /// drives since.
     Suspected,
     /// Heal could not fully repair the key.
     Unrepaired,
@@ -49,7 +50,8 @@ impl UnhealedKeys {
             != Some(UnhealedState::Unrepaired)
     }
 
-    fn mark_suspected(&self, record_key: &RecordKey) {
+    /// Lists a key as suspected, unless it is already listed or the list is full.
+    pub(crate) fn mark_suspected(&self, record_key: &RecordKey) {
         let mut entries = self.0.lock();
         if entries.len() < MAX_UNHEALED_KEYS {
             let name = record_key.as_bytes().into();

@@ -110,6 +110,34 @@ async fn rebuild_makes_no_scan_read_everything_and_leaves_tombstones_to_the_next
 }
 
 #[tokio::test(start_paused = true)]
+async fn partial_collection_below_watermark_is_finished_by_next_scan() {
+    let fixture = Fixture::new(2, 2);
+    let store = filled_store(&fixture).await;
+    delete(&store, "old0").await.unwrap();
+    quiesce().await;
+    // A rebuild defers the collection, so the watermark passes the tombstone.
+    let store = fixture.store(2);
+    fixture.drives[1].inject_fault(Fault::Rebuilding);
+    run_scan(&store, HealDepth::Records).await;
+    quiesce().await;
+    fixture.drives[1].clear_fault(Fault::Rebuilding);
+    let store = fixture.store(3);
+    assert_eq!(scan_changes(&store).await.keys, 0);
+
+    fixture.drives[0].inject_fault(Fault::DiscardError);
+    let name = key("old0");
+    let healed = store.healer().heal(bucket(), &name, HealDepth::Records);
+    assert!(!healed.await.unwrap().clean);
+    fixture.drives[0].clear_fault(Fault::DiscardError);
+    assert_eq!(scan_changes(&store).await.examined, 1);
+    assert_eq!(scan_changes(&store).await.examined, 0);
+    assert_eq!(
+        run_scan(&store, HealDepth::Records).await.keys,
+        OLD_KEYS - 1
+    );
+}
+
+#[tokio::test(start_paused = true)]
 async fn known_damage_below_watermark_is_not_reported_healed() {
     let fixture = Fixture::new(2, 2);
     let store = filled_store(&fixture).await;
