@@ -140,11 +140,12 @@ fn decide(
     RecoveryDecision::Decided(to_history(selector, &records, &states, versions))
 }
 
-/// Returns whether later versions exist, but none of them shows if the version of `header`
-/// committed.
+/// Returns whether a later version may have skipped the version of `header`.
 ///
-/// Either its successor was written while it was undecidable, or the drives have dropped the record
-/// of its successor, because that version was created again (counterexample 28).
+/// The `prev` chain neither confirms nor excludes a version in two cases:
+///
+/// - The next version was written while this one was undecidable (decision 0033).
+/// - The first record of the next version has been replaced or collected (counterexample 28).
 fn may_have_been_skipped(header: &RecordHeader, records: &[MergedRecord]) -> bool {
     let others = || records.iter().map(|record| &record.header);
     let has_lost_successor = header.seq == header.created_seq
@@ -593,6 +594,10 @@ mod tests {
             decide_recovery(&responses, VersionSelector::All),
             recommit(interrupted, &[0])
         );
+        let complete = votes(&[Some(&outdated), Some(&current), Some(&current)]);
+        let found = history(decide_recovery(&complete, VersionSelector::All));
+        assert_eq!(found.current().unwrap().header, current[0].header);
+        assert_eq!(found.void, [interrupted]);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! Tracks keys with a bad shard that is not known to have been repaired.
+//! Tracks keys with a bad shard or a leftover tombstone until heal has repaired them.
 //!
 //! A heal scan normally reads no shards and would consider these keys healthy, so it verifies the
 //! listed ones until they are repaired or deleted. Each node persists its list on its own drives
