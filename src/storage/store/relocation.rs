@@ -112,15 +112,13 @@ impl KeyRelocation {
     }
 
     /// Performs a fenced read of both sets. Afterwards no earlier leaseholder can change the key in
-    /// either, and new sequence numbers in each exceed those already issued in the other.
+    /// either.
     pub(crate) async fn read_both<'a>(
         &'a self,
         loc: &'a KeyLocation,
     ) -> Result<(RelocationSide<'a>, RelocationSide<'a>), Error> {
         let source = RelocationSide::lock_and_read(&self.source, loc).await?;
         let target = RelocationSide::lock_and_read(&self.target, loc).await?;
-        source.advance_past(&target)?;
-        target.advance_past(&source)?;
         Ok((source, target))
     }
 
@@ -144,7 +142,6 @@ impl KeyRelocation {
         let source_wins = match decide_owner(&source.all_versions(), &target.all_versions()) {
             Some(KeyOwner::Target) if in_source.is_empty() => {
                 source.purge(&copied, None).await?;
-                target.advance_past(source)?;
                 return Ok(&self.target);
             }
             Some(owner) => owner == KeyOwner::Source,
@@ -175,16 +172,12 @@ impl KeyRelocation {
             // the target and make that the owner.
             if in_source.is_empty() && !target.all_responded {
                 source.write_barrier(source.max_created_seq()).await?;
-                target.advance_past(source)?;
                 target.write_barrier(target.max_created_seq()).await?;
             }
-            target.advance_past(source)?;
             target.purge(&source.all_versions(), None).await?;
-            source.advance_past(target)?;
             return Ok(&self.source);
         }
         source.purge(&copied, Some(created_seq)).await?;
-        target.advance_past(source)?;
         Ok(&self.target)
     }
 }
@@ -256,22 +249,6 @@ impl<'a> RelocationSide<'a> {
         let created = known.map(|version| version.header.created_seq);
         let older = created.filter(|created_seq| *created_seq < header.created_seq);
         older.max().unwrap_or(SequenceNumber::ZERO).max(header.prev)
-    }
-
-    /// Advances this set's sequence past the last number that `other` issued.
-    ///
-    /// The sets count independently, and a barrier may name a version of either as its predecessor.
-    /// If an interrupted record here had the same number, the barrier would wrongly prove it
-    /// committed.
-    pub(crate) fn advance_past(&self, other: &RelocationSide<'_>) -> Result<(), Error> {
-        if is_rule_disabled(ProtocolRule::SequencePastOtherSet) {
-            return Ok(());
-        }
-        let last = other.set.leaseholder.last_seq(other.recovered.lease)?;
-        self.set
-            .leaseholder
-            .advance_past(self.recovered.lease, last);
-        Ok(())
     }
 
     /// Commits the versions again unless all drives responded, so that no tombstone on an unread

@@ -117,6 +117,7 @@ impl Store {
         let shared = SharedResources {
             deployment,
             drives: Arc::default(),
+            last_issued: Arc::default(),
             backlog: Arc::new(Backlog {
                 rules: services.queue_rules.clone(),
                 ..Backlog::default()

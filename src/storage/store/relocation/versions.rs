@@ -132,14 +132,12 @@ impl KeyRelocation {
             // version that the source lacks, and would become the owner.
             if Some(header) != versions.last() && copy.lost.is_none() {
                 source.recommit_versions(&[*header]).await?;
-                target.advance_past(&source)?;
             }
             match copy.lost.take() {
                 Some(lost) => releases.push(self.commit_lost(&target, copy, lost).await?),
                 None => self.commit_copy(&target, copy).await?,
             }
         }
-        source.advance_past(&target)?;
         // The barrier comes first, because a crash must not leave the source empty without it.
         source.write_barrier(source.max_created_seq()).await?;
         source.delete_versions(&versions).await?;

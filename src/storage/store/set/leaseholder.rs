@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use drive::{CommitWatermark, Fence, RecordKey};
 use parking_lot::Mutex;
-use quorum::Sequencer;
+use quorum::{ProtocolRule, Sequencer, is_rule_disabled};
 use tokio::time::Instant;
 use types::{DeploymentId, Epoch, SequenceNumber, Slot, VersionId};
 
@@ -102,9 +102,25 @@ impl SlotState {
     }
 }
 
+/// The last sequence number that this process issued for each slot, in any namespace.
+///
+/// The namespaces share it, so that the records and queue entries of a relocating key have unique,
+/// increasing numbers. Otherwise a barrier that names a version of one namespace could prove an
+/// interrupted record of the other committed, and a moved queue entry could replace another.
+pub(crate) struct LastIssued(Vec<Mutex<SequenceNumber>>);
+
+impl Default for LastIssued {
+    fn default() -> Self {
+        let none = |_| Mutex::new(SequenceNumber::ZERO);
+        Self((0..Slot::COUNT).map(none).collect())
+    }
+}
+
 /// The leases of this process in one namespace.
 pub(crate) struct Leaseholder {
     slots: Vec<Mutex<SlotState>>,
+    /// Locked after the slot's state.
+    last_issued: Arc<LastIssued>,
     /// Whether another namespace exists. Pins have no effect otherwise.
     may_relocate: AtomicBool,
     sequence_base: u64,
@@ -113,8 +129,9 @@ pub(crate) struct Leaseholder {
 }
 
 impl Leaseholder {
-    pub(crate) fn new(deployment: DeploymentId) -> Self {
+    pub(crate) fn new(deployment: DeploymentId, last_issued: Arc<LastIssued>) -> Self {
         Self {
+            last_issued,
             sequence_base: sequence_base(deployment),
             may_relocate: AtomicBool::new(false),
             slots: (0..Slot::COUNT).map(|_| Mutex::default()).collect(),
@@ -260,17 +277,9 @@ impl Leaseholder {
         state.held.is_some() && state.part_copies == 0
     }
 
-    /// Returns the last sequence number issued under a lease.
+    /// Returns the last sequence number issued under a lease, in any namespace.
     pub(crate) fn last_seq(&self, lease: Lease) -> Result<SequenceNumber, Error> {
-        self.with_lease(lease.fence.slot, lease.epoch, |held| held.sequencer.last())
-            .ok_or(LEASE_LOST)
-    }
-
-    /// Ensures that later sequence numbers exceed `seq`, which another set issued for a relocating
-    /// key.
-    pub(crate) fn advance_past(&self, lease: Lease, seq: SequenceNumber) {
-        let slot = lease.fence.slot;
-        self.with_lease(slot, lease.epoch, |held| held.sequencer.skip_to(seq));
+        self.advance_sequence(lease, |sequencer| sequencer.last())
     }
 
     /// Returns the keys whose locks clients hold or await, with the time at which each was first
@@ -419,8 +428,31 @@ impl Leaseholder {
 
     /// Issues the next sequence number of a lease, or fails with [`LEASE_LOST`].
     pub(crate) fn next_seq(&self, lease: Lease) -> Result<SequenceNumber, Error> {
-        self.with_lease(lease.fence.slot, lease.epoch, |held| held.sequencer.issue())
-            .ok_or(LEASE_LOST)
+        self.advance_sequence(lease, Sequencer::issue)
+    }
+
+    /// Skips the numbers that other namespaces issued under a lease, and then calls `step`, which
+    /// must return the sequencer's last number.
+    fn advance_sequence(
+        &self,
+        lease: Lease,
+        step: impl FnOnce(&mut Sequencer) -> SequenceNumber,
+    ) -> Result<SequenceNumber, Error> {
+        let slot = lease.fence.slot;
+        let advance = |held: &mut LeaseState| {
+            let mut last = self.last_issued.0[slot.index()].lock();
+            if last.epoch > lease.epoch {
+                // A newer grant has reached another namespace, and is about to end this lease.
+                return None;
+            }
+            if !is_rule_disabled(ProtocolRule::SequencePastOtherSet) {
+                held.sequencer.skip_to(*last);
+            }
+            *last = step(&mut held.sequencer);
+            Some(*last)
+        };
+        let seq = self.with_lease(slot, lease.epoch, advance);
+        seq.flatten().ok_or(LEASE_LOST)
     }
 
     /// Records that `seq` is on W drives, or is obsolete.

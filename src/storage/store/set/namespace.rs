@@ -23,7 +23,7 @@ use crate::set::file_check::FullFileCheck;
 use crate::set::gate::Drives;
 use crate::set::heal_queue::HealQueue;
 use crate::set::hedge::HedgeTimer;
-use crate::set::leaseholder::{Lease, Leaseholder};
+use crate::set::leaseholder::{LastIssued, Lease, Leaseholder};
 use crate::set::member::Member;
 use crate::set::position::Position;
 use crate::set::presumption::PresumptionDelay;
@@ -103,6 +103,7 @@ pub(crate) struct Namespace {
 pub(crate) struct SharedResources {
     pub(crate) deployment: DeploymentId,
     pub(crate) drives: Arc<Drives>,
+    pub(crate) last_issued: Arc<LastIssued>,
     pub(crate) inline_budget: InlineBudget,
     pub(crate) backlog: Arc<Backlog>,
     pub(crate) download_budget: BufferBudget,
@@ -190,7 +191,7 @@ impl Namespace {
             standard: classes.standard,
             default_parity: layout.parity,
             classes: parking_lot::RwLock::new(classes),
-            leaseholder: Leaseholder::new(deployment),
+            leaseholder: Leaseholder::new(deployment, Arc::clone(&shared.last_issued)),
             codecs: parking_lot::Mutex::new(Vec::new()),
         }
     }

@@ -17,7 +17,6 @@ use crate::record::location::{UploadLocation, locate_record};
 use crate::relocation::versions::MoveOutcome;
 use crate::relocation::{KeyRelocation, newest_upload};
 use crate::set::fences::raise_fences;
-use crate::set::leaseholder::Lease;
 use crate::set::namespace::Namespace;
 use crate::store::Store;
 
@@ -231,23 +230,12 @@ impl<'a> Relocator<'a> {
             return;
         }
         empty_slots.clear();
-        leases.retain(|lease| self.continue_sequence(namespace, *lease).is_ok());
         // The second round confirms the moves of the first.
         for _ in 0..2 {
             let empty = self.store.queue.repair(namespace, &leases).await.empty;
             let finished = leases.extract_if(.., |lease| empty.contains(lease.fence.slot));
             empty_slots.extend(finished.map(|lease| (lease.fence.slot, lease.epoch)));
         }
-    }
-
-    /// Makes the slot's new namespace issue higher sequence numbers than `source` has. The lease outlasts
-    /// the relocation, and the entries of a deleted key must precede those of its next write.
-    fn continue_sequence(self, source: &Namespace, lease: Lease) -> Result<(), Error> {
-        let slot = lease.fence.slot;
-        let last = source.leaseholder.last_seq(lease)?;
-        let target = &self.store.namespaces.snapshot().owner.leaseholder;
-        target.advance_past(target.lease(slot)?, last);
-        Ok(())
     }
 
     /// Returns the relocation of a record's key, if this process must move it out of `namespace`.

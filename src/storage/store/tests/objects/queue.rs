@@ -20,13 +20,13 @@ use tokio::time::{sleep, timeout};
 use types::{BucketId, Epoch};
 
 use crate::fixture::{
-    Fixture, bucket, content, delete, delete_version, find, get, grant, key, put, put_params,
-    quiesce, slot_of, try_put,
+    Fixture, bucket, content, delete, delete_version, find, get, grant, headers, key, put,
+    put_params, quiesce, slot_of, try_put,
 };
 use crate::heal_scan::run_scan;
 use crate::network::RequestOutcome;
 use crate::nodes::{NAMES, Nodes};
-use crate::relocation::run_pass;
+use crate::relocation::{relocate_all, run_pass};
 use crate::uploads::{complete, create, part};
 use crate::width::{Stage, TwoWidths};
 
@@ -660,6 +660,53 @@ async fn width_changes_while_the_target_is_down() {
     ]
     .concat();
     assert_eq!(target.recover().await, expected);
+}
+
+/// The completed deletion has a copy of its entry. If that had the write's sequence number, it would
+/// replace the write's entry when the queue moves.
+#[tokio::test(start_paused = true)]
+async fn deletion_completed_in_the_old_namespace_keeps_the_entry_of_a_later_write() {
+    let widths = TwoWidths::new();
+    let target = Target::new("a", false);
+    let open = |epoch, stage| {
+        let store = Arc::new(widths.config(stage).start(services(&[&target])));
+        grant(&store, epoch);
+        store
+    };
+    let (first, second) = (&widths.old.drives[0], &widths.old.drives[1]);
+    let store = open(1, Stage::Old);
+    put(&store, "k", b"1").await;
+    quiesce().await;
+    first.inject_fault(Fault::Offline);
+    delete(&store, "k").await.unwrap();
+    drop(store);
+    let store = open(2, Stage::Relocating);
+    let same_time_as_deletion = PutParams {
+        now: headers(second, "k").await[0].modified,
+        ..put_params(2)
+    };
+    let written = try_put(&store, "k", &same_time_as_deletion, b"22").await;
+    // The next read of the old namespace finds the unmarked tombstone on too few drives.
+    first.clear_fault(Fault::Offline);
+    second.inject_fault(Fault::Offline);
+    put(&store, "k", b"333").await;
+    second.clear_fault(Fault::Offline);
+    let completed = first.queue_entries().into_iter().map(|id| id.change.seq);
+    assert_eq!(completed.max().unwrap().epoch, written.unwrap().seq.epoch);
+    relocate_all(&store, "all").await;
+    drop(store);
+    let _store = run_queue(open(3, Stage::New), &[&target]);
+    let deleted = "VersionDeleted k 1";
+    assert_eq!(
+        target.recover().await,
+        [
+            "Created k 1",
+            deleted,
+            "Created k 2",
+            deleted,
+            "Created k 3"
+        ]
+    );
 }
 
 #[tokio::test(start_paused = true)]
