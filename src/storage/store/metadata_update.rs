@@ -48,6 +48,7 @@ impl ErasureSet {
             lease,
             history,
             responses,
+            ..
         } = recovered;
         let header = history.current().map(|current| current.header);
         let header = header.ok_or_else(|| not_found_error(version))?;

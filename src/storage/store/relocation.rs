@@ -94,7 +94,7 @@ pub(crate) struct RelocationSide<'a> {
     loc: &'a KeyLocation,
     pub(crate) guard: KeyGuard,
     pub(crate) recovered: RecoveredKey,
-    /// Whether all drives responded. If so, a record that none of them has can never appear later.
+    /// Whether all drives responded, and the read [is final](RecoveredKey::is_final).
     pub(crate) all_responded: bool,
 }
 

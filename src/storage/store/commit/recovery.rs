@@ -35,6 +35,9 @@ pub(crate) struct RecoveredKey {
     pub(crate) lease: Lease,
     pub(crate) history: History,
     pub(crate) responses: DriveResponses,
+    /// Whether a record that is not in the history can never appear later. All drives must have
+    /// responded, and no lost drive may return with another shard of a void record.
+    pub(crate) is_final: bool,
 }
 
 impl RecoveredKey {
@@ -80,7 +83,7 @@ pub(crate) enum WaitFor {
     /// A read quorum. An uncommitted record may exist on another drive, and a later recovery read
     /// may complete it.
     Quorum,
-    /// All drives. A record that none of them has can never appear later.
+    /// All drives. The read fails unless it [is final](RecoveredKey::is_final).
     All,
     /// All drives, within a short timeout. For callers that have a fallback.
     AllWithTimeout,
@@ -145,6 +148,7 @@ pub(crate) async fn recover_key_presuming(
     let mut selector = requested;
     // Records that are on enough drives to be completed, but have too few readable shards.
     let mut unreadable = Vec::new();
+    let awaited_source = set.awaits_source();
     let mut rounds = 0;
     while rounds < MAX_ROUNDS + unreadable.len() {
         rounds += 1;
@@ -173,6 +177,11 @@ pub(crate) async fn recover_key_presuming(
                 if !history.presumed.is_empty() && !set.unhealed.is_unrepaired(record_key) {
                     set.heal_queue.push(record_key, slot, HealDepth::Shards);
                 }
+                let is_final = responses.votes.responded().len() == set.len()
+                    && (history.void.is_empty() || !(awaited_source || set.awaits_source()));
+                if !is_final && matches!(wait_for, WaitFor::All | WaitFor::AllWithTimeout) {
+                    return Err(Error::Unavailable(Cause::ReadQuorum));
+                }
                 // The read may have been widened, so keep only the requested versions.
                 let is_requested =
                     |version: &quorum::DecidedRecord| matches_selector(requested, &version.header);
@@ -181,6 +190,7 @@ pub(crate) async fn recover_key_presuming(
                     lease,
                     history,
                     responses,
+                    is_final,
                 });
             }
             RecoveryDecision::Recommit { header, sources } => {

@@ -39,6 +39,7 @@ pub(crate) async fn resolve_damage(
         lease,
         history,
         responses,
+        ..
     } = recover_key_presuming(
         set,
         &guard,

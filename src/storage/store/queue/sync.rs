@@ -332,7 +332,7 @@ async fn copy_entries(
 }
 
 /// Completes or voids the record of an entry, with a recovery read of all online drives. Returns
-/// whether the result is final, because every drive responded.
+/// whether the result is final.
 async fn decide_record(set: &Arc<ErasureSet>, id: QueueEntryId) -> bool {
     let mut bodies = BTreeMap::new();
     read_bodies(set, &[id], &mut bodies).await;
@@ -355,5 +355,5 @@ async fn decide_record(set: &Arc<ErasureSet>, id: QueueEntryId) -> bool {
         wait_for,
     ));
     let recovered = recovered.await;
-    recovered.is_ok_and(|recovered| recovered.responses.votes.responded().len() == set.len())
+    recovered.is_ok_and(|recovered| recovered.is_final)
 }

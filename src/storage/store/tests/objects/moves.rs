@@ -9,7 +9,7 @@ use store::{
     Cause, DamageKind, Error, HealDepth, ListItem, Mover, Route, Store, StoreServices, Transfer,
     TransferKind,
 };
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use types::{Epoch, Geometry, SlotMask};
 
 use crate::fixture::{
@@ -22,9 +22,9 @@ use crate::uploads;
 const LARGE: usize = (2 << 20) + 5;
 
 /// A deployment whose rows all start on the first drives. Position 0 can move to the last drive.
-struct Cluster {
-    fixture: Fixture,
-    store: Arc<Store>,
+pub(crate) struct Cluster {
+    pub(crate) fixture: Fixture,
+    pub(crate) store: Arc<Store>,
     layout: Layout,
     index: u64,
     slots: SlotMask,
@@ -46,6 +46,40 @@ impl Cluster {
         };
         cluster.apply_to(&cluster.store);
         cluster
+    }
+
+    /// Interrupts a write of `name` on the source and one other drive, and replaces the source. The
+    /// write is void until [`Self::merge_source`] adds its second shard.
+    pub(crate) async fn with_void_write(name: &str, services: impl Fn() -> StoreServices) -> Self {
+        let mut cluster = Self::new(2, 2);
+        let missed = cluster.fixture.drives[2..4].to_vec();
+        cluster.store = cluster.fixture.store_with(1, services());
+        cluster.apply_to(&cluster.store);
+        quiesce().await;
+        for drive in &missed {
+            drive.inject_fault(Fault::LateCommits);
+        }
+        let interrupted = timeout(Duration::from_millis(50), put(&cluster.store, name, b"1"));
+        interrupted.await.unwrap_err();
+        cluster.index = 2;
+        cluster.store = cluster.fixture.store_with(cluster.index, services());
+        cluster.layout.drives[0].is_lost = true;
+        cluster.plan(&[name]);
+        cluster.step(Step::Replace);
+        cluster.report_stored();
+        cluster.store.healer().rebuild_all().await;
+        for drive in &missed {
+            drive.clear_fault(Fault::LateCommits);
+        }
+        assert_eq!(get(&cluster.store, name).await, Err(Error::NoSuchKey));
+        cluster
+    }
+
+    /// Lets the replaced source return and add its shards.
+    pub(crate) async fn merge_source(&mut self) {
+        let mut transfer = self.transfer(TransferKind::Merge);
+        self.round(Step::StartMerge(0), &mut transfer).await;
+        self.step(Step::FinishMerge);
     }
 
     fn admissions(&self) -> Vec<Admission> {
@@ -426,12 +460,19 @@ async fn returning_source_supplies_a_shard_that_the_rebuild_lacked() {
             [slot_of("needs source").number()]
         );
     }
-    let mut transfer = cluster.transfer(TransferKind::Merge);
-    cluster.round(Step::StartMerge(0), &mut transfer).await;
-    cluster.step(Step::FinishMerge);
+    cluster.merge_source().await;
     assert!(cluster.mover().rebuilt_positions().is_empty());
     assert!(unreadable_slots(&cluster).await.is_empty());
     assert!(get(&cluster.store, "needs source").await == Ok(content(LARGE, 1)));
+}
+
+#[tokio::test(start_paused = true)]
+async fn returning_source_does_not_complete_a_write_after_its_key_was_deleted() {
+    let mut cluster = Cluster::with_void_write("a", StoreServices::fixture).await;
+    delete(&cluster.store, "a").await.unwrap();
+    cluster.merge_source().await;
+    run_scan(&cluster.store, HealDepth::Records).await;
+    assert_eq!(get(&cluster.store, "a").await, Err(Error::NoSuchKey));
 }
 
 #[tokio::test(start_paused = true)]
