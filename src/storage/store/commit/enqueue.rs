@@ -215,7 +215,12 @@ impl ErasureSet {
         Ok(admitted)
     }
 
-    fn change_id(&self, record_key: &RecordKey, seq: SequenceNumber) -> Result<ChangeId, Error> {
+    /// Returns the ID under which the drives store the queue entries of a record.
+    pub(crate) fn change_id(
+        &self,
+        record_key: &RecordKey,
+        seq: SequenceNumber,
+    ) -> Result<ChangeId, Error> {
         let (_, _, location) = locate_record(self.deployment, record_key).ok_or(Error::Damaged)?;
         Ok(ChangeId {
             slot: location.slot,

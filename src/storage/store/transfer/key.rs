@@ -9,8 +9,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use drive::{
-    Commit, Discard, Drive, DriveRecord, Fence, InlineFrames, NO_SHARD, Record, RecordKey,
-    RecordsRequest, ShardRead, VersionSelector,
+    Commit, Discard, Drive, DriveRecord, Fence, InlineFrames, NO_SHARD, QueueEntry, QueueRead,
+    Record, RecordKey, RecordsRequest, ShardRead, VersionSelector,
 };
 use futures_util::StreamExt;
 use quorum::ShardHealth;
@@ -221,7 +221,7 @@ impl KeyCopy {
                 record_key: Arc::clone(&self.record_key),
                 record,
                 inline,
-                queued: Vec::new(),
+                queued: self.entries_to_merge(header).await?,
             })
             .await?;
         // A drive accepts a multipart record even if staged parts have expired meanwhile.
@@ -235,6 +235,27 @@ impl KeyCopy {
         }
         self.set.counters.count_moved_record(bytes);
         Ok(())
+    }
+
+    /// Returns the source's queue entries of a record, because a merged shard can complete an
+    /// interrupted write. A mirror copies the whole queue instead.
+    async fn entries_to_merge(
+        &self,
+        header: &RecordHeader,
+    ) -> Result<Vec<QueueEntry>, TransferError> {
+        if self.kind == TransferKind::Mirror || !self.set.uses_queue() {
+            return Ok(Vec::new());
+        }
+        let read = self.source.read_queue(QueueRead {
+            changes: vec![self.set.change_id(&self.record_key, header.seq)?],
+            target: None,
+            membership: any_membership(),
+        });
+        match read.await {
+            // Damage is permanent, and must not keep the shard from the row.
+            Err(drive::Error::Corrupt(_)) => Ok(Vec::new()),
+            entries => Ok(entries?),
+        }
     }
 
     /// Returns another drive's copy of a record that is damaged on the source, or else its header.

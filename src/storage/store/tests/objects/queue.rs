@@ -24,6 +24,7 @@ use crate::fixture::{
     put_params, quiesce, slot_of, try_put,
 };
 use crate::heal_scan::run_scan;
+use crate::moves::Cluster;
 use crate::network::RequestOutcome;
 use crate::nodes::{NAMES, Nodes};
 use crate::relocation::{relocate_all, run_pass};
@@ -411,6 +412,28 @@ async fn interrupted_write_is_delivered_once_a_read_completes_it() {
     assert_eq!(get(&successor, "k").await.unwrap(), b"1");
     assert_eq!(target.take().await, ["Created k 1"]);
     assert_eq!(stored(&fixture), [0; 4]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn write_that_a_returning_source_completes_is_delivered() {
+    for loses_other_entry in [false, true] {
+        let target = Target::new("a", true);
+        let mut cluster = Cluster::with_void_write("k", || services(&[&target])).await;
+        let store = run_queue(Arc::clone(&cluster.store), &[&target]);
+        assert_eq!(target.take().await, [""; 0]);
+        if loses_other_entry {
+            let other = &cluster.fixture.drives[1];
+            let removal = QueueWrite {
+                remove: other.queue_entries(),
+                ..QueueWrite::default()
+            };
+            other.write_queue(removal).await.unwrap();
+        }
+        cluster.merge_source().await;
+        run_scan(&store, HealDepth::Records).await;
+        assert_eq!(get(&store, "k").await.unwrap(), b"1");
+        assert_eq!(target.take().await, ["Created k 1"]);
+    }
 }
 
 /// The client's retry finds nothing to delete, and is acknowledged without an entry of its own.
