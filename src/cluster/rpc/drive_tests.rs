@@ -9,7 +9,7 @@ use drive::{
     Commit, CommitAck, Discard, Drive, DriveFactory, DriveFuture, DriveRecords, Error, Fault,
     Fence, HealWatermarks, Identity, InlineFrames, MemoryDrive, MetaWrite, QueueEntry, QueuePage,
     QueueRead, QueueScan, QueueWrite, RecordKey, RecordsRequest, Scan, ScanPage, ShardReader,
-    ShardStager, Status, VersionSelector, WatermarkUpdate, run_conformance_suite,
+    ShardStager, StageRequest, Status, VersionSelector, WatermarkUpdate, run_conformance_suite,
 };
 use tokio::time::sleep;
 use types::{BucketId, DataId, DeploymentId, DriveId, Epoch, ObjectKey, Slot};
@@ -87,8 +87,8 @@ impl Drive for RemoteTestDrive {
     fn read_queue(&self, read: QueueRead) -> DriveFuture<Vec<QueueEntry>> {
         self.remote.read_queue(read)
     }
-    fn stage(&self, data: DataId, record_key: Arc<RecordKey>) -> DriveFuture<Box<dyn ShardStager>> {
-        self.remote.stage(data, record_key)
+    fn stage(&self, request: StageRequest) -> DriveFuture<Box<dyn ShardStager>> {
+        self.remote.stage(request)
     }
     fn unstage(&self, data: DataId) -> DriveFuture<()> {
         self.remote.unstage(data)
@@ -315,7 +315,10 @@ async fn stopping_node_serves_reads_but_gets_no_new_shards() {
     node.server.advertise_read_only();
     wait_for_status(&drive, |status| *status == Status::ReadOnly).await;
     assert_eq!(drive.read_records(records_request()).await, Ok(Vec::new()));
-    let stage = drive.stage(DataId::from_bytes([5; 16]), records_request().record_key);
+    let stage = drive.stage(StageRequest::new(
+        DataId::from_bytes([5; 16]),
+        records_request().record_key,
+    ));
     assert_eq!(stage.await.err(), Some(Error::ReadOnly));
 }
 
@@ -330,7 +333,7 @@ async fn full_drive_fails_staging() {
     memory_drive.inject_fault(Fault::Full);
     let data = DataId::from_bytes([5; 16]);
     let mut stage = drive
-        .stage(data, records_request().record_key)
+        .stage(StageRequest::new(data, records_request().record_key))
         .await
         .unwrap();
     let frames = Bytes::from(vec![0; 1 << 20]);

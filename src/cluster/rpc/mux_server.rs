@@ -94,6 +94,13 @@ pub(crate) fn parse_record_key(bytes: &bytes::Bytes) -> Result<Arc<RecordKey>, G
     codec::decode_record_key(bytes).ok_or_else(malformed_request)
 }
 
+pub(crate) fn parse_row_position(position: Option<u32>) -> Result<Option<u8>, GrpcStatus> {
+    position
+        .map(u8::try_from)
+        .transpose()
+        .map_err(|_| malformed_request())
+}
+
 fn parse<T: Convert<P>, P>(field: P) -> Result<T, GrpcStatus> {
     T::from_proto(field).ok_or_else(malformed_request)
 }
@@ -274,6 +281,7 @@ async fn commit(server: &RpcServer, request: Box<proto::CommitRequest>) -> OpRes
             .ok_or_else(malformed_request)?,
         inline: request.inline,
         queued: parse(request.queued)?,
+        row_position: parse_row_position(request.row_position)?,
     };
     let watermarks = request.watermarks.as_ref().map(codec::decode_watermarks);
     let watermarks = watermarks

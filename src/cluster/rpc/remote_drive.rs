@@ -7,8 +7,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use drive::{
     Commit, CommitAck, Discard, Drive, DriveFuture, DriveRecords, Error, HealWatermarks, Identity,
-    InlineFrames, MetaWrite, QueueEntry, QueuePage, QueueRead, QueueScan, QueueWrite, RecordKey,
-    RecordsRequest, Scan, ScanPage, ShardReader, ShardStager, Status, WatermarkUpdate,
+    InlineFrames, MetaWrite, QueueEntry, QueuePage, QueueRead, QueueScan, QueueWrite,
+    RecordsRequest, Scan, ScanPage, ShardReader, ShardStager, StageRequest, Status,
+    WatermarkUpdate,
 };
 use parking_lot::Mutex;
 use proto::mux_request::Op;
@@ -199,6 +200,7 @@ impl DriveClient {
             inline: commit.inline,
             watermarks: watermarks.map(proto::Watermarks::from),
             queued: commit.queued.to_proto(),
+            row_position: commit.row_position.map(u32::from),
         })));
         let responses = responses.await?;
         let Some(Outcome::Commit(response)) = responses.first() else {
@@ -461,14 +463,14 @@ impl Drive for RemoteDrive {
         )
     }
 
-    fn stage(&self, data: DataId, record_key: Arc<RecordKey>) -> DriveFuture<Box<dyn ShardStager>> {
+    fn stage(&self, request: StageRequest) -> DriveFuture<Box<dyn ShardStager>> {
         // A node that is about to stop would accept the shard, and the write would then depend on
         // it.
         if self.status() == Status::ReadOnly {
             return Box::pin(async { Err(Error::ReadOnly) });
         }
         self.with_timeout(CONTROL_TIMEOUT, move |inner| async move {
-            let stage = RemoteStage::begin(inner, data, &record_key).await?;
+            let stage = RemoteStage::begin(inner, &request).await?;
             Ok(Box::new(stage) as Box<dyn ShardStager>)
         })
     }

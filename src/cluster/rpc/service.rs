@@ -21,7 +21,9 @@ use types::{NodeId, RequestId};
 use crate::bulk::{self, MessageReader};
 use crate::channel::MESSAGE_LEN_MAX;
 use crate::drive_error::error_to_status;
-use crate::mux_server::{ResponseStream, TargetDrive, malformed_request, parse_record_key};
+use crate::mux_server::{
+    ResponseStream, TargetDrive, malformed_request, parse_record_key, parse_row_position,
+};
 use crate::pages;
 use crate::peers::CallError;
 use crate::server::RpcServer;
@@ -101,9 +103,11 @@ impl NodeService {
         let _staging = self.server.staging.subscribe();
         let target = TargetDrive::find(&self.server, begin.target)?;
         let data = begin.data_id.ok_or_else(malformed_request)?.into();
-        let stage = target
-            .drive
-            .stage(data, parse_record_key(&begin.record_key)?);
+        let stage = target.drive.stage(drive::StageRequest {
+            data,
+            record_key: parse_record_key(&begin.record_key)?,
+            row_position: parse_row_position(begin.row_position)?,
+        });
         let mut stage = stage.await.map_err(|error| error_to_status(&error))?;
         while let Some(step) = steps.next().await? {
             match step.step {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drive::{DriveFuture, Error, RecordKey, ShardStager, StagedShard};
+use drive::{DriveFuture, Error, ShardStager, StageRequest, StagedShard};
 use futures_util::future::{Fuse, FusedFuture, FutureExt};
 use proto::codec;
 use proto::stage_request::Step;
@@ -15,7 +15,6 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
-use types::DataId;
 
 use crate::bulk;
 use crate::channel::NotSent;
@@ -40,16 +39,17 @@ pub(crate) struct RemoteStage {
 impl RemoteStage {
     pub(crate) async fn begin(
         drive: Arc<DriveClient>,
-        data: DataId,
-        record_key: &RecordKey,
+        request: &StageRequest,
     ) -> Result<Self, Error> {
+        let data = request.data;
         let begin = Step::Begin(proto::BeginStage {
             target: Some(proto::DriveTarget {
                 for_quorum: false,
                 ..drive.target()?
             }),
             data_id: Some(data.to_bytes().into()),
-            record_key: codec::encode_record_key(record_key),
+            record_key: codec::encode_record_key(&request.record_key),
+            row_position: request.row_position.map(u32::from),
         });
         let unsent = |unsent: NotSent| Error::Offline(unsent.0);
         let connection = drive

@@ -136,6 +136,37 @@ pub struct Commit {
     pub inline: Option<Bytes>,
     /// Queue entries to store atomically with the record. They outlive it.
     pub queued: Vec<QueueEntry>,
+    /// The drive's position in the slot's row. See [`StageRequest::row_position`].
+    pub row_position: Option<u8>,
+}
+
+/// A request to write a shard file.
+#[derive(Debug, Clone)]
+pub struct StageRequest {
+    /// The file's ID, which all shards of an extent share.
+    pub data: DataId,
+    /// The key of the record that will refer to the file.
+    pub record_key: Arc<RecordKey>,
+    /// The position in the slot's row whose shard the file holds. A commit for another position
+    /// ignores the file, because staging is not fenced and the drive may have moved meanwhile.
+    /// `None` matches all positions.
+    pub row_position: Option<u8>,
+}
+
+impl StageRequest {
+    /// Returns a request that names no position.
+    pub fn new(data: DataId, record_key: Arc<RecordKey>) -> Self {
+        Self {
+            data,
+            record_key,
+            row_position: None,
+        }
+    }
+}
+
+/// Returns whether a commit may install a staged file, given the row position of each.
+pub(crate) fn positions_match(staged: Option<u8>, committed: Option<u8>) -> bool {
+    staged.is_none() || committed.is_none() || staged == committed
 }
 
 /// A value for [`Commit::inline`] that stores a record without its inline shard or shard file,
@@ -501,9 +532,9 @@ pub trait Drive: Send + Sync {
     fn read_queue(&self, _read: QueueRead) -> DriveFuture<Vec<QueueEntry>> {
         Box::pin(std::future::ready(Err(NO_QUEUE)))
     }
-    /// Starts writing the shard file `data` for `record_key`. If a record already refers to `data`,
-    /// committing it again installs the file as a new local generation.
-    fn stage(&self, data: DataId, record_key: Arc<RecordKey>) -> DriveFuture<Box<dyn ShardStager>>;
+    /// Starts writing a shard file. If a record already refers to its ID, committing that record
+    /// again installs the file as a new local generation.
+    fn stage(&self, request: StageRequest) -> DriveFuture<Box<dyn ShardStager>>;
     /// Removes the staged file `data`, if there is one. The caller must know that no commit will
     /// refer to it. Committed files are not affected.
     ///

@@ -54,7 +54,7 @@ mod window;
 pub use api::{
     Commit, CommitAck, CommitWatermark, Discard, Drive, DriveFuture, DriveRecord, DriveRecords,
     Error, Fence, Identity, InlineFrames, MetaWrite, NO_SHARD, Record, RecordsRequest, Scan,
-    ScanPage, ScanRecord, ShardRead, ShardReader, ShardStager, StagedShard, Status,
+    ScanPage, ScanRecord, ShardRead, ShardReader, ShardStager, StageRequest, StagedShard, Status,
     VersionSelector, WatermarkUpdate,
 };
 pub use distribution::ObjectDistribution;

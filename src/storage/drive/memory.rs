@@ -21,8 +21,8 @@ use types::{DataId, DeploymentId, DriveId, RecordKind, SequenceNumber};
 
 use crate::api::{
     Commit, CommitAck, Discard, Drive, DriveFuture, DriveRecords, Error, Identity, MetaWrite,
-    RecordsRequest, Scan, ScanPage, ShardRead, ShardReader, ShardStager, StagedShard, Status,
-    WatermarkUpdate,
+    RecordsRequest, Scan, ScanPage, ShardRead, ShardReader, ShardStager, StageRequest, StagedShard,
+    Status, WatermarkUpdate,
 };
 use crate::heal_watermarks::HealWatermarks;
 use crate::queue_entry::{QueueEntry, QueueEntryId, QueuePage, QueueRead, QueueScan, QueueWrite};
@@ -483,17 +483,13 @@ impl Drive for MemoryDrive {
         })
     }
 
-    fn stage(
-        &self,
-        data: DataId,
-        _record_key: Arc<RecordKey>,
-    ) -> DriveFuture<Box<dyn ShardStager>> {
+    fn stage(&self, request: StageRequest) -> DriveFuture<Box<dyn ShardStager>> {
         let drive = self.clone();
         self.execute(move |state| {
             state.check(Access::WriteData)?;
             let stage = MemoryShardStager {
                 drive,
-                data,
+                request,
                 bytes: Vec::new(),
                 incarnation: state.incarnation,
             };
@@ -571,7 +567,7 @@ impl Drop for MemoryShardReader {
 /// Buffers a shard file, which reaches the disk only when it is finished.
 struct MemoryShardStager {
     drive: MemoryDrive,
-    data: DataId,
+    request: StageRequest,
     bytes: Vec<u8>,
     incarnation: u64,
 }
@@ -590,14 +586,15 @@ impl ShardStager for MemoryShardStager {
     fn finish(self: Box<Self>) -> DriveFuture<StagedShard> {
         let Self {
             drive,
-            data,
+            request,
             bytes,
             incarnation,
         } = *self;
+        let data = request.data;
         drive.execute(move |state| {
             state.check_staging(incarnation)?;
             let len = bytes.len() as u64;
-            state.disk.insert_staged(data, bytes);
+            state.disk.insert_staged(data, request.row_position, bytes);
             Ok(StagedShard { data, len })
         })
     }

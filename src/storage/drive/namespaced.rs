@@ -8,7 +8,8 @@ use types::{DataId, Slot};
 
 use crate::api::{
     Commit, CommitAck, Discard, Drive, DriveFuture, DriveRecords, Error, Identity, MetaWrite,
-    RecordsRequest, Scan, ScanPage, ShardReader, ShardStager, Status, WatermarkUpdate,
+    RecordsRequest, Scan, ScanPage, ShardReader, ShardStager, StageRequest, Status,
+    WatermarkUpdate,
 };
 use crate::heal_watermarks::HealWatermarks;
 use crate::queue_entry::{QueueEntry, QueuePage, QueueRead, QueueScan, QueueWrite};
@@ -213,8 +214,13 @@ impl Drive for Namespaced {
         })
     }
 
-    fn stage(&self, data: DataId, record_key: Arc<RecordKey>) -> DriveFuture<Box<dyn ShardStager>> {
-        self.with_qualified_key(record_key, |record_key| self.drive.stage(data, record_key))
+    fn stage(&self, request: StageRequest) -> DriveFuture<Box<dyn ShardStager>> {
+        self.with_qualified_key(request.record_key, |record_key| {
+            self.drive.stage(StageRequest {
+                record_key,
+                ..request
+            })
+        })
     }
 
     fn unstage(&self, data: DataId) -> DriveFuture<()> {

@@ -109,6 +109,7 @@ async fn check_one_namespace(factory: &mut impl DriveFactory) {
     files::file_is_removed_with_its_last_record(factory).await;
     files::pinned_file_stays_readable(factory).await;
     files::heal_installs_new_file_generation(factory).await;
+    files::commit_ignores_file_staged_for_another_position(factory).await;
     files::completed_upload_keeps_part_files(factory).await;
     files::part_and_object_share_file_references(factory).await;
     scans::returns_sorted_keys_within_prefix(factory).await;

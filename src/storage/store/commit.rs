@@ -310,6 +310,7 @@ impl PendingCommit {
             record: Arc::clone(&self.payload.record),
             inline: self.payload.inline.get(drive_index).cloned().flatten(),
             queued: self.entries.entries.clone(),
+            row_position: None,
         });
         self.responses.push(drive_index, reply);
     }

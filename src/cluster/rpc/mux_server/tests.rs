@@ -80,6 +80,7 @@ fn valid_requests() -> [Op; 4] {
             inline: Some("frame".into()),
             watermarks: None,
             queued: Vec::new(),
+            row_position: Some(3),
         })),
         Op::Records(proto::RecordsRequest {
             target,

@@ -8,8 +8,8 @@ use std::time::Instant;
 use bytes::Bytes;
 use drive::{
     Commit, CommitAck, Discard, Drive, DriveFuture, DriveRecords, Identity, LocalDrive, MetaWrite,
-    QueueEntry, QueuePage, QueueRead, QueueScan, QueueWrite, RecordKey, RecordsRequest, Scan,
-    ScanPage, ShardReader, ShardStager, Status, WatermarkUpdate,
+    QueueEntry, QueuePage, QueueRead, QueueScan, QueueWrite, RecordsRequest, Scan, ScanPage,
+    ShardReader, ShardStager, StageRequest, Status, WatermarkUpdate,
 };
 use membership::DriveBacking;
 use parking_lot::RwLock;
@@ -288,8 +288,8 @@ impl Drive for DriveHandle {
         self.call("storage.ReadQueue", |drive| drive.read_queue(read))
     }
 
-    fn stage(&self, data: DataId, record_key: Arc<RecordKey>) -> DriveFuture<Box<dyn ShardStager>> {
-        self.call("storage.Stage", |drive| drive.stage(data, record_key))
+    fn stage(&self, request: StageRequest) -> DriveFuture<Box<dyn ShardStager>> {
+        self.call("storage.Stage", |drive| drive.stage(request))
     }
 
     fn unstage(&self, data: DataId) -> DriveFuture<()> {

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 use drive::{
     Commit, CommitAck, Discard, Drive, DriveFuture, DriveRecords, Error, Identity, MetaWrite,
-    QueueEntry, QueuePage, QueueRead, QueueScan, QueueWrite, RecordKey, RecordsRequest, Scan,
-    ScanPage, ShardRead, ShardReader, ShardStager, Status, WatermarkUpdate,
+    QueueEntry, QueuePage, QueueRead, QueueScan, QueueWrite, RecordsRequest, Scan, ScanPage,
+    ShardRead, ShardReader, ShardStager, StageRequest, Status, WatermarkUpdate,
 };
 use types::DataId;
 
@@ -98,11 +98,7 @@ impl Drive for OfflineDrive {
         self.fail()
     }
 
-    fn stage(
-        &self,
-        _data: DataId,
-        _record_key: Arc<RecordKey>,
-    ) -> DriveFuture<Box<dyn ShardStager>> {
+    fn stage(&self, _request: StageRequest) -> DriveFuture<Box<dyn ShardStager>> {
         self.fail()
     }
 

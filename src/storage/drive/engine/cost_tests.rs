@@ -9,7 +9,7 @@ use super::tests::{
     commit, formatted_dir, mark_committed, open_drive, read_selected, runtime, seq_at, test_key,
     wait_until,
 };
-use crate::api::{Commit, Discard, Drive, Error, Scan, ShardRead, VersionSelector};
+use crate::api::{Commit, Discard, Drive, Error, Scan, ShardRead, StageRequest, VersionSelector};
 use crate::record_key::{KeySpace, RecordKey};
 use crate::window::Window;
 
@@ -184,7 +184,10 @@ fn files_in_a_long_history_stay_until_their_last_record_is_removed() {
     };
     runtime().block_on(async {
         for file in [2, 3] {
-            let mut stager = drive.stage(data(file), test_key("k")).await.unwrap();
+            let mut stager = drive
+                .stage(StageRequest::new(data(file), test_key("k")))
+                .await
+                .unwrap();
             stager.append(vec![1; 100].into()).await.unwrap();
             stager.finish().await.unwrap();
         }

@@ -30,13 +30,13 @@ use super::watermarks::known_positions;
 use super::{compactor, external, flusher, salvage, usage, verifier};
 use crate::api::{
     Commit, CommitAck, Discard, Drive, DriveFuture, DriveRecords, Error, Identity, MetaWrite,
-    RecordsRequest, Scan, ScanPage, ShardRead, ShardReader, ShardStager, Status, WatermarkUpdate,
+    RecordsRequest, Scan, ScanPage, ShardRead, ShardReader, ShardStager, StageRequest, Status,
+    WatermarkUpdate,
 };
 use crate::files::{StagingQueue, Workers};
 use crate::format_level::FormatLevel;
 use crate::heal_watermarks::HealWatermarks;
 use crate::queue_entry::{QueueEntry, QueuePage, QueueRead, QueueScan, QueueWrite};
-use crate::record_key::RecordKey;
 use crate::usage::DriveUsage;
 
 /// How often a waiting request checks whether the drive is hung.
@@ -822,9 +822,9 @@ impl Drive for LocalDrive {
         self.submit_read(move |shared| shared.read_queue(read))
     }
 
-    fn stage(&self, data: DataId, record_key: Arc<RecordKey>) -> DriveFuture<Box<dyn ShardStager>> {
+    fn stage(&self, request: StageRequest) -> DriveFuture<Box<dyn ShardStager>> {
         let stager = self.shared.health.check_data_write();
-        let stager = stager.and_then(|()| self.stages.begin(data, RecordKey::clone(&record_key)));
+        let stager = stager.and_then(|()| self.stages.begin(request));
         Box::pin(ready(stager))
     }
 

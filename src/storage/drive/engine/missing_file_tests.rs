@@ -10,7 +10,7 @@ use types::DataId;
 
 use super::tests::{formatted_dir, identity, open_drive, put, runtime, test_key};
 use super::{LocalDrive, Options};
-use crate::api::{Drive, Scan, Status, VersionSelector};
+use crate::api::{Drive, Scan, StageRequest, Status, VersionSelector};
 use crate::encryption::tests::secret;
 use crate::files::TempDir;
 use crate::index::ReadMode;
@@ -69,11 +69,14 @@ fn recreates_directories_removed_while_open() {
         let data = DataId::from_bytes(bytes);
         runtime().block_on(async {
             assert_eq!(drive.check_files().await, Ok(()));
-            let mut stage = drive.stage(data, test_key("a")).await.unwrap();
+            let mut stage = drive
+                .stage(StageRequest::new(data, test_key("a")))
+                .await
+                .unwrap();
             stage.append(Bytes::from_static(b"x")).await.unwrap();
             stage.finish().await.unwrap();
         });
-        drive.shared.shards.publish(data, 0).unwrap();
+        drive.shared.shards.publish(data, None, 0).unwrap();
         assert!(dir.path().join(format!("shards/00/{data}.0")).exists());
         assert_eq!(drive.take_lost_files(), removed.starts_with("shards"));
     }

@@ -352,6 +352,7 @@ mod tests {
         commit, commit_file, discard_of, formatted_dir, open_drive, runtime, seq_at, test_key,
     };
     use super::*;
+    use crate::api::StageRequest;
     use crate::api::{Commit, Drive, Record};
 
     #[test]
@@ -371,11 +372,20 @@ mod tests {
             let mut header = commit.record.header;
             ids.push(header.data_id);
             runtime().block_on(async {
-                let mut stage = drive.stage(header.data_id, staged_for).await.unwrap();
+                let mut stage = drive
+                    .stage(StageRequest::new(header.data_id, staged_for))
+                    .await
+                    .unwrap();
                 stage.append(Bytes::from_static(b"x")).await.unwrap();
                 stage.finish().await.unwrap();
                 let Some(location) = location else {
-                    return drop(drive.shared.shards.publish(header.data_id, 0).unwrap());
+                    return drop(
+                        drive
+                            .shared
+                            .shards
+                            .publish(header.data_id, None, 0)
+                            .unwrap(),
+                    );
                 };
                 header.location = location;
                 let files = [header.data_id].into();
@@ -493,9 +503,12 @@ mod tests {
         let (_, live) = put_file(&drive, 1);
         runtime().block_on(async {
             for data in [7, 255].map(|byte| DataId::from_bytes([byte; 16])) {
-                let stager = drive.stage(data, test_key("lost")).await.unwrap();
+                let stager = drive
+                    .stage(StageRequest::new(data, test_key("lost")))
+                    .await
+                    .unwrap();
                 stager.finish().await.unwrap();
-                drive.shared.shards.publish(data, 0).unwrap();
+                drive.shared.shards.publish(data, None, 0).unwrap();
             }
         });
         assert_eq!(collect_all(&drive).len(), 3, "no sweep was requested");

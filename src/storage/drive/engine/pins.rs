@@ -125,6 +125,7 @@ mod tests {
 
     use super::super::tests::{commit, formatted_dir, open_drive, runtime, seq_at, test_key};
     use super::*;
+    use crate::api::StageRequest;
     use crate::api::{Discard, Drive, Record};
 
     fn file_exists(root: &Path, data: DataId) -> bool {
@@ -138,7 +139,10 @@ mod tests {
         let mut commit = commit(key, sequence, 9);
         let mut header = commit.record.header;
         header.location = DataLocation::File;
-        let mut stage = drive.stage(header.data_id, test_key(key)).await.unwrap();
+        let mut stage = drive
+            .stage(StageRequest::new(header.data_id, test_key(key)))
+            .await
+            .unwrap();
         stage
             .append(Bytes::from_static(b"the bytes"))
             .await

@@ -372,7 +372,7 @@ impl Loader<'_> {
     fn load_shard_files(&self, record: &Record) -> Result<(), Error> {
         let shards = &self.shared.shards;
         for data in record.files.iter().copied() {
-            let is_staged = shards.staged_len(data).is_some();
+            let is_staged = shards.staged_len(data, None).is_some();
             if !is_staged && record.header.location != DataLocation::File {
                 continue;
             }

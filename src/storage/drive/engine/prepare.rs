@@ -84,6 +84,7 @@ impl Committer {
             record,
             inline,
             queued,
+            row_position,
         } = commit;
         if space < LogSpace::Low
             || space == LogSpace::Low && record.header.kind == RecordKind::Object
@@ -101,7 +102,7 @@ impl Committer {
         }
         if inline != Some(NO_SHARD) {
             let earlier = self.pending.new_files.len();
-            if let Err(error) = self.publish(&record) {
+            if let Err(error) = self.publish(&record, row_position) {
                 let published = self.pending.new_files.iter().skip(earlier);
                 self.pending.orphan_candidates.extend(published);
                 return Err(error);
@@ -213,7 +214,7 @@ impl Committer {
     }
 
     /// Renames the record's staged shard files to their final paths.
-    fn publish(&mut self, record: &Record) -> Result<(), Error> {
+    fn publish(&mut self, record: &Record, row_position: Option<u8>) -> Result<(), Error> {
         if !matches!(
             record.header.location,
             DataLocation::File | DataLocation::Parts
@@ -221,8 +222,8 @@ impl Committer {
             return Ok(());
         }
         for data in record.files.iter().copied() {
-            if self.shared.shards.staged_len(data).is_some() {
-                self.publish_file(data)?;
+            if self.shared.shards.staged_len(data, row_position).is_some() {
+                self.publish_file(data, row_position)?;
             } else if record.header.location == DataLocation::File {
                 if !self.has_file(data) {
                     return Err(Error::NotStaged(data));
@@ -257,7 +258,7 @@ impl Committer {
         exists
     }
 
-    fn publish_file(&mut self, data: DataId) -> Result<(), Error> {
+    fn publish_file(&mut self, data: DataId, row_position: Option<u8>) -> Result<(), Error> {
         let shards = Arc::clone(&self.shared.shards);
         let current = self.generation(data)?;
         // Readers take the highest generation, including those that await removal.
@@ -272,7 +273,7 @@ impl Committer {
         let generation = shards.find_free_generation(data, last.map_or(0, |last| last + 1))?;
         self.pending.new_files.push((data, generation));
         shards.record_publication(self.log.end().next_batch, &self.pending.new_files);
-        let published = shards.publish(data, generation)?;
+        let published = shards.publish(data, row_position, generation)?;
         self.pending.published.push(published);
         if generation > 0 {
             entry::put_file(&mut self.pending.buffer, data, Some(generation));

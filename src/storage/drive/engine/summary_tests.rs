@@ -11,7 +11,8 @@ use super::summaries::MIN_ENTRIES;
 use super::tests::{SLOT, commit, formatted_dir, identity, put, runtime, seq_at, test_key};
 use super::{LocalDrive, Options, RebuildState};
 use crate::api::{
-    CommitWatermark, Discard, Drive, Scan, ScanRecord, VersionSelector, WatermarkUpdate,
+    CommitWatermark, Discard, Drive, Scan, ScanRecord, StageRequest, VersionSelector,
+    WatermarkUpdate,
 };
 use crate::encryption::tests::secret;
 use crate::files::TempDir;
@@ -66,7 +67,10 @@ async fn put_file(drive: &LocalDrive, key: &str, sequence: u64) -> String {
     in_file.inline = None;
     let slot = in_file.fence.slot;
     let epoch = in_file.fence.epoch;
-    let mut stage = drive.stage(data, test_key(key)).await.unwrap();
+    let mut stage = drive
+        .stage(StageRequest::new(data, test_key(key)))
+        .await
+        .unwrap();
     stage.append(Bytes::from_static(b"x")).await.unwrap();
     stage.finish().await.unwrap();
     drive.commit(in_file).await.unwrap();

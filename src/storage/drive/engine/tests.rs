@@ -14,7 +14,7 @@ use types::{
 use super::{LocalDrive, Options};
 use crate::api::{
     Commit, CommitAck, CommitWatermark, Discard, Drive, DriveRecord, Error, Fence, Identity,
-    InlineFrames, MetaWrite, Record, RecordsRequest, Scan, Status, VersionSelector,
+    InlineFrames, MetaWrite, Record, RecordsRequest, Scan, StageRequest, Status, VersionSelector,
     WatermarkUpdate,
 };
 use crate::encryption::tests::secret;
@@ -94,6 +94,7 @@ pub(super) fn commit(key: &str, sequence: u64, len: usize) -> Commit {
         }),
         inline: Some(Bytes::from(vec![sequence as u8; len])),
         queued: Vec::new(),
+        row_position: None,
     }
 }
 
@@ -113,7 +114,9 @@ pub(super) async fn commit_file(
     record.header.location = location;
     record.files = [record.header.data_id].into();
     commit.inline = None;
-    let stager = drive.stage(record.header.data_id, test_key(key)).await;
+    let stager = drive
+        .stage(StageRequest::new(record.header.data_id, test_key(key)))
+        .await;
     stager.unwrap().finish().await.unwrap();
     drive.commit(commit.clone()).await.unwrap();
     commit
@@ -422,7 +425,7 @@ fn commit_syncs_directory_of_existing_file() {
         record.files = [record.header.data_id].into();
         first.inline = None;
         let stage = drive
-            .stage(record.header.data_id, test_key("a"))
+            .stage(StageRequest::new(record.header.data_id, test_key("a")))
             .await
             .unwrap();
         stage.finish().await.unwrap();

@@ -143,6 +143,7 @@ async fn put(drives: &[LocalDrive], sequence: u64) {
                 record: Arc::clone(&record),
                 inline: Some(frame.clone()),
                 queued: Vec::new(),
+                row_position: None,
             })
         })
         .collect();

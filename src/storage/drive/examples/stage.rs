@@ -13,7 +13,7 @@ use std::thread;
 use std::time::Instant;
 
 use bytes::Bytes;
-use drive::{Drive, Identity, LocalDrive, Options, RecordKey};
+use drive::{Drive, Identity, LocalDrive, Options, RecordKey, StageRequest};
 use rustix::fs::OFlags;
 use types::{BucketId, DataId, DeploymentId, DriveId, ObjectKey};
 
@@ -187,7 +187,11 @@ async fn upload_one(
     ));
     let mut stages = Vec::new();
     for drive in drives {
-        stages.push(drive.stage(data, Arc::clone(&record_key)).await?);
+        stages.push(
+            drive
+                .stage(StageRequest::new(data, Arc::clone(&record_key)))
+                .await?,
+        );
     }
     for _ in 0..blocks {
         for stage in &mut stages {

@@ -83,12 +83,13 @@ fn read_only_mount_serves_reads() {
         files
             .finish(
                 file,
+                None,
                 &[Bytes::from_static(b"frames")],
                 &mut AlignedBuffer::new(4096),
             )
             .unwrap();
         files
-            .sync_directories(vec![files.publish(data, 1).unwrap()])
+            .sync_directories(vec![files.publish(data, None, 1).unwrap()])
             .unwrap();
     }
     assert!(run("mount", &["-o", "remount,ro"], mounted.path()));

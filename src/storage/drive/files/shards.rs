@@ -21,7 +21,7 @@ use super::read_ahead::prefetch;
 use super::root::DriveRoot;
 use super::staging::{StagingFile, TmpFile};
 use super::syncs::SyncTracker;
-use crate::api::{Error, Identity, StagedShard};
+use crate::api::{Error, Identity, StagedShard, positions_match};
 use crate::cached_read::read_cached;
 use crate::encryption::{DriveKeys, SivKey};
 use crate::failpoint::Failpoints;
@@ -52,6 +52,7 @@ pub(crate) struct ShardFiles {
 #[derive(Debug)]
 struct StagedEntry {
     tmp_file: TmpFile,
+    row_position: Option<u8>,
     frames_len: u64,
     staged_at: Instant,
 }
@@ -131,6 +132,7 @@ impl ShardFiles {
     pub(crate) fn finish(
         &self,
         mut file: StagingFile,
+        row_position: Option<u8>,
         frames: &[Bytes],
         buffer: &mut AlignedBuffer,
     ) -> Result<StagedShard, Error> {
@@ -142,6 +144,7 @@ impl ShardFiles {
         let _ = self.find_free_generation(data, 0);
         let staged = StagedEntry {
             tmp_file,
+            row_position,
             frames_len: header.frames_len,
             staged_at: Instant::now(),
         };
@@ -155,11 +158,12 @@ impl ShardFiles {
         })
     }
 
-    /// Returns the length of the frames if a complete file is staged for `data`.
-    pub(crate) fn staged_len(&self, data: DataId) -> Option<u64> {
+    /// Returns the length of the frames if a complete file is staged for `data` and the position.
+    pub(crate) fn staged_len(&self, data: DataId, row_position: Option<u8>) -> Option<u64> {
         self.staged
             .lock()
             .get(&data)
+            .filter(|staged| positions_match(staged.row_position, row_position))
             .map(|staged| staged.frames_len)
     }
 
@@ -188,10 +192,16 @@ impl ShardFiles {
     ///
     /// # Errors
     ///
-    /// [`Error::NotStaged`] if no complete file is staged, and [`Error::Io`] if the generation
-    /// exists.
-    pub(crate) fn publish(&self, data: DataId, generation: u32) -> Result<PublishedFile, Error> {
+    /// [`Error::NotStaged`] if no complete file is staged for the position, and [`Error::Io`] if
+    /// the generation exists.
+    pub(crate) fn publish(
+        &self,
+        data: DataId,
+        row_position: Option<u8>,
+        generation: u32,
+    ) -> Result<PublishedFile, Error> {
         let staged = self.staged.lock().remove(&data);
+        let staged = staged.filter(|staged| positions_match(staged.row_position, row_position));
         let StagedEntry { tmp_file, .. } = staged.ok_or(Error::NotStaged(data))?;
         let PublishedFile { fan_out, directory } = self.sync_handle(data)?;
         let name = file_name((data, generation));

@@ -57,13 +57,13 @@ impl Fixture {
                 .unwrap();
         }
         let last = Bytes::copy_from_slice(last);
-        let staged = self.files.finish(file, &[last], &mut buffer).unwrap();
-        assert_eq!(self.files.staged_len(data(number)), Some(staged.len));
+        let staged = self.files.finish(file, None, &[last], &mut buffer).unwrap();
+        assert_eq!(self.files.staged_len(data(number), None), Some(staged.len));
     }
 
     fn publish(&self, number: u8, bytes: &[u8]) -> PathBuf {
         self.stage(number, &[], bytes);
-        let published = self.files.publish(data(number), 1).unwrap();
+        let published = self.files.publish(data(number), None, 1).unwrap();
         self.files.sync_directories(vec![published]).unwrap();
         self.path(number)
     }
@@ -110,8 +110,8 @@ fn aligned_and_unaligned_frames_read_back() {
             }
             file.append(&frames, &mut buffer).unwrap();
         }
-        fixture.files.finish(file, &[], &mut buffer).unwrap();
-        fixture.files.publish(data(number), 1).unwrap();
+        fixture.files.finish(file, None, &[], &mut buffer).unwrap();
+        fixture.files.publish(data(number), None, 1).unwrap();
         assert_eq!(fixture.read_all(number).unwrap(), expected, "{skew}");
     }
 }
@@ -159,7 +159,7 @@ fn file_content_is_independent_of_chunking() {
             let (appends, rest) = chunks.split_at(chunks.len() - last);
             fixture.stage(9, appends, &rest.concat());
             fixture.files.remove(data(9), 1).unwrap();
-            fixture.files.publish(data(9), 1).unwrap();
+            fixture.files.publish(data(9), None, 1).unwrap();
             assert!(
                 fs::read(fixture.path(9)).unwrap() == whole_file,
                 "{chunk_len} {last}"
@@ -179,7 +179,7 @@ fn unfinished_and_uncommitted_files_are_removed() {
     drop(file);
     assert_eq!(fixture.staged_file_count(), 0, "dropped");
     assert_eq!(
-        fixture.files.publish(data(1), 1).unwrap_err(),
+        fixture.files.publish(data(1), None, 1).unwrap_err(),
         Error::NotStaged(data(1))
     );
 
@@ -188,7 +188,7 @@ fn unfinished_and_uncommitted_files_are_removed() {
     assert_eq!(
         (
             fixture.staged_file_count(),
-            fixture.files.staged_len(data(1))
+            fixture.files.staged_len(data(1), None)
         ),
         (1, Some(6)),
         "replaced"
@@ -212,7 +212,7 @@ fn publish_fails_when_staged_file_was_deleted() {
     fixture.stage(1, &[], b"x");
     fs::remove_dir_all(fixture.dir.path().join("tmp")).unwrap();
     assert_eq!(
-        fixture.files.publish(data(1), 1).unwrap_err(),
+        fixture.files.publish(data(1), None, 1).unwrap_err(),
         Error::NotStaged(data(1))
     );
 }
@@ -223,9 +223,9 @@ fn publish_never_overwrites_generation() {
     fixture.publish(1, b"first");
     fixture.stage(1, &[], b"second");
     let exists = Error::Io(std::io::ErrorKind::AlreadyExists);
-    assert_eq!(fixture.files.publish(data(1), 1).unwrap_err(), exists);
+    assert_eq!(fixture.files.publish(data(1), None, 1).unwrap_err(), exists);
     fixture.stage(1, &[], b"second");
-    fixture.files.publish(data(1), 12).unwrap();
+    fixture.files.publish(data(1), None, 12).unwrap();
     let free = [0, 1, 12].map(|first| fixture.files.find_free_generation(data(1), first));
     assert_eq!(free, [Ok(0), Ok(2), Ok(13)]);
     assert_eq!(fixture.read_all(1).unwrap(), "first");
@@ -371,7 +371,7 @@ fn rejects_symlinks_fifos_and_directories() {
     );
     fixture.stage(1, &[], b"again");
     assert!(matches!(
-        fixture.files.publish(data(1), 2),
+        fixture.files.publish(data(1), None, 2),
         Err(Error::Corrupt(_))
     ));
 }
@@ -394,7 +394,7 @@ fn listing_yields_every_file_and_skips_strays() {
         fixture.publish(number, &content(usize::from(number)));
     }
     fixture.stage(2, &[], b"healed");
-    fixture.files.publish(data(2), 2).unwrap();
+    fixture.files.publish(data(2), None, 2).unwrap();
     let shards = fixture.dir.path().join("shards");
     for stray in [
         "x".to_owned(),
@@ -435,8 +435,8 @@ fn finished_file_keeps_no_preallocated_space() {
         file.append(&[Bytes::copy_from_slice(frame)], &mut buffer)
             .unwrap();
     }
-    fixture.files.finish(file, &[], &mut buffer).unwrap();
-    fixture.files.publish(data(1), 1).unwrap();
+    fixture.files.finish(file, None, &[], &mut buffer).unwrap();
+    fixture.files.publish(data(1), None, 1).unwrap();
     assert!(fixture.read_all(1).unwrap() == bytes);
     let allocated = rustix::fs::stat(fixture.path(1)).unwrap().st_blocks * 512;
     assert!(allocated < 400_000, "{allocated}");

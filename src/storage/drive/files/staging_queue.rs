@@ -10,14 +10,12 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::timeout;
-use types::DataId;
 
 use super::gather::{Chunk, Gatherer};
 use super::shards::ShardFiles;
 use super::staging::StagingFile;
 use super::workers::{Submitter, ThreadBuffer, Workers};
-use crate::api::{DriveFuture, Error, ShardStager, StagedShard};
-use crate::record_key::RecordKey;
+use crate::api::{DriveFuture, Error, ShardStager, StageRequest, StagedShard};
 use crate::upload_pool::UploadPool;
 
 /// Number of threads that write shard files: enough to fill the disk's queue, and for syncs to
@@ -64,11 +62,7 @@ impl StagingQueue {
 
     /// Starts a shard file, which is created when its first frames are written. Fails immediately
     /// if the drive is hung.
-    pub(crate) fn begin(
-        &self,
-        data: DataId,
-        record_key: RecordKey,
-    ) -> Result<Box<dyn ShardStager>, Error> {
+    pub(crate) fn begin(&self, request: StageRequest) -> Result<Box<dyn ShardStager>, Error> {
         if self.busy_for() >= self.deadline {
             return Err(Error::Timeout);
         }
@@ -76,8 +70,7 @@ impl StagingQueue {
             pool: self.pool.clone(),
             files: Arc::clone(&self.files),
             submitter: self.workers.submitter(),
-            data,
-            record_key,
+            request,
             progress: Mutex::default(),
         });
         Ok(Box::new(LocalShardStager {
@@ -106,8 +99,7 @@ struct StagingTask {
     pool: UploadPool,
     files: Arc<ShardFiles>,
     submitter: Submitter,
-    data: DataId,
-    record_key: RecordKey,
+    request: StageRequest,
     progress: Mutex<Progress>,
 }
 
@@ -217,17 +209,27 @@ impl StagingTask {
             return;
         }
         let finished = self.ensure_file(file).and_then(|file| {
-            self.files
-                .finish(file, &frames_of(batch), buffer.as_aligned_mut())
+            self.files.finish(
+                file,
+                self.request.row_position,
+                &frames_of(batch),
+                buffer.as_aligned_mut(),
+            )
         });
         if let Err(Ok(_)) = reply_tx.send(finished) {
             // The caller stopped waiting, so the file will never be committed.
-            self.files.discard_staged(self.data);
+            self.files.discard_staged(self.request.data);
         }
     }
 
     fn ensure_file(&self, file: Option<StagingFile>) -> Result<StagingFile, Error> {
-        file.map_or_else(|| self.files.create(self.data, &self.record_key), Ok)
+        file.map_or_else(
+            || {
+                self.files
+                    .create(self.request.data, &self.request.record_key)
+            },
+            Ok,
+        )
     }
 }
 

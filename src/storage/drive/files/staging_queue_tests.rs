@@ -9,7 +9,7 @@ use types::{BucketId, DataId, ObjectKey};
 use super::identity::tests::{format_at, sample};
 use super::staging_queue::MAX_WRITER_THREADS;
 use super::{DriveRoot, ShardFiles, StagingQueue, TempDir};
-use crate::api::{Error, ShardStager, StagedShard};
+use crate::api::{Error, ShardStager, StageRequest, StagedShard};
 use crate::encryption::tests::keys;
 use crate::record_key::RecordKey;
 use crate::upload_pool::UploadPool;
@@ -56,7 +56,10 @@ impl Fixture {
     fn begin(&self, number: u8) -> Box<dyn ShardStager> {
         let key = ObjectKey::parse("a").unwrap();
         self.stages
-            .begin(data(number), RecordKey::object(BucketId::from_u64(1), &key))
+            .begin(StageRequest::new(
+                data(number),
+                Arc::new(RecordKey::object(BucketId::from_u64(1), &key)),
+            ))
             .unwrap()
     }
 
@@ -126,7 +129,7 @@ async fn concurrent_stagers_preserve_byte_order() {
         task.await.unwrap();
     }
     for number in 0..24u8 {
-        fixture.files.publish(data(number), 1).unwrap();
+        fixture.files.publish(data(number), None, 1).unwrap();
         let read = fixture.files.read(data(number), 1, 0, len(number)).unwrap();
         assert!(read == content(number, len(number)), "{number}");
     }
@@ -151,8 +154,8 @@ async fn dropped_stager_leaves_no_file() {
     fixture.wait_until_tmp_is_empty();
     assert_eq!(
         (
-            fixture.files.staged_len(data(1)),
-            fixture.files.staged_len(data(2))
+            fixture.files.staged_len(data(1), None),
+            fixture.files.staged_len(data(2), None)
         ),
         (None, None)
     );
@@ -201,7 +204,7 @@ async fn hung_drive_frees_the_buffers_of_abandoned_files() {
     assert_eq!(pool.used(), 0);
     drop(hung);
     fixture.begin(3).finish().await.unwrap();
-    assert_eq!(fixture.files.staged_len(data(2)), None);
+    assert_eq!(fixture.files.staged_len(data(2), None), None);
 }
 
 #[tokio::test]
@@ -239,16 +242,19 @@ async fn hung_drive_times_out_with_bounded_memory() {
     assert_eq!(late.append(content(2, 1)).await, Err(Error::Timeout));
     assert_eq!(late.finish().await, Err(Error::Timeout));
     let key = ObjectKey::parse("a").unwrap();
-    let next = fixture
-        .stages
-        .begin(data(3), RecordKey::object(BucketId::from_u64(1), &key));
+    let next = fixture.stages.begin(StageRequest::new(
+        data(3),
+        Arc::new(RecordKey::object(BucketId::from_u64(1), &key)),
+    ));
     assert_eq!(next.err(), Some(Error::Timeout), "rejected without waiting");
 
     drop((hung, early));
     // The backlog is processed first, which on a busy disk can also exceed the short timeout.
     let stage = async |number| {
         let record_key = RecordKey::object(BucketId::from_u64(1), &key);
-        let mut stage = fixture.stages.begin(data(number), record_key)?;
+        let mut stage = fixture
+            .stages
+            .begin(StageRequest::new(data(number), Arc::new(record_key)))?;
         stage.append(content(4, 10)).await?;
         stage.finish().await
     };
@@ -259,7 +265,7 @@ async fn hung_drive_times_out_with_bounded_memory() {
         number += 1;
     }
     assert_eq!(
-        fixture.files.staged_len(data(2)),
+        fixture.files.staged_len(data(2), None),
         None,
         "a timed-out file is not staged later"
     );

@@ -10,7 +10,7 @@ use types::{DataId, DataLocation, Epoch, RecordKind, SequenceNumber, Slot, Versi
 use crate::api::{
     Commit, CommitAck, Discard, DriveRecord, DriveRecords, Error, Fence, INLINE_BYTES_BUDGET,
     MetaWrite, NO_SHARD, Record, RecordsRequest, Scan, ScanPage, ScanRecord, ShardRead,
-    VersionSelector, WatermarkUpdate, likely_result,
+    VersionSelector, WatermarkUpdate, likely_result, positions_match,
 };
 use crate::heal_watermarks::HealWatermarks;
 use crate::queue_entry::{QueueEntry, QueueEntryId, QueuePage, QueueRead, QueueScan, QueueWrite};
@@ -65,7 +65,8 @@ pub(super) struct Disk {
     pins: BTreeMap<DataId, u32>,
     /// Unreferenced files that a reader still pins.
     obsolete_files: BTreeMap<DataId, Vec<u8>>,
-    staged: BTreeMap<DataId, Vec<u8>>,
+    /// The row position and the content of each staged file.
+    staged: BTreeMap<DataId, (Option<u8>, Vec<u8>)>,
     /// Files that were listed in [`Discard::keep`].
     kept_files: BTreeSet<DataId>,
     meta: BTreeMap<Bytes, Bytes>,
@@ -104,13 +105,17 @@ impl Disk {
                 });
             }
         };
-        let exists = |data| self.staged.contains_key(data) || self.files.contains_key(data);
+        let matches = |(staged, _): &(_, _)| positions_match(*staged, commit.row_position);
+        let exists =
+            |data| self.staged.get(data).is_some_and(matches) || self.files.contains_key(data);
         let missing = files.iter().find(|data| !exists(data));
         if let (DataLocation::File, Some(data)) = (header.location, missing) {
             return Err(Error::NotStaged(*data));
         }
         for data in files {
-            if let Some(bytes) = self.staged.remove(data) {
+            if self.staged.get(data).is_some_and(matches)
+                && let Some((_, bytes)) = self.staged.remove(data)
+            {
                 self.files.insert(*data, bytes);
             }
         }
@@ -120,6 +125,7 @@ impl Disk {
             record,
             inline,
             queued,
+            ..
         } = commit;
         self.insert_queue_entries(queued);
         let stored = StoredRecord {
@@ -363,8 +369,8 @@ impl Disk {
         entries.map(|(id, body)| QueueEntry { id, body }).collect()
     }
 
-    pub(super) fn insert_staged(&mut self, data: DataId, bytes: Vec<u8>) {
-        self.staged.insert(data, bytes);
+    pub(super) fn insert_staged(&mut self, data: DataId, row_position: Option<u8>, bytes: Vec<u8>) {
+        self.staged.insert(data, (row_position, bytes));
     }
 
     pub(super) fn remove_staged(&mut self, data: DataId) {

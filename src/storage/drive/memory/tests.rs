@@ -12,8 +12,8 @@ use types::{
 use super::{Fault, MemoryDrive};
 use crate::api::{
     Commit, CommitAck, CommitWatermark, Drive, DriveFuture, DriveRecords, Error, Fence, Identity,
-    InlineFrames, MetaWrite, Record, RecordsRequest, ShardRead, Status, VersionSelector,
-    WatermarkUpdate,
+    InlineFrames, MetaWrite, Record, RecordsRequest, ShardRead, StageRequest, Status,
+    VersionSelector, WatermarkUpdate,
 };
 use crate::record_key::RecordKey;
 
@@ -79,6 +79,7 @@ fn commit(drive: &MemoryDrive, sequence: u64, kind: RecordKind) -> DriveFuture<C
         record,
         inline,
         queued: Vec::new(),
+        row_position: None,
     })
 }
 
@@ -301,7 +302,7 @@ fn injected_corruption_is_repaired_by_commit() {
 fn crash_aborts_unfinished_staging() {
     let drive = new_drive(1);
     let data = DataId::from_bytes([9; 16]);
-    let mut stage = poll_once(&mut drive.stage(data, test_key()))
+    let mut stage = poll_once(&mut drive.stage(StageRequest::new(data, test_key())))
         .expect("ready")
         .unwrap();
     drive.crash();

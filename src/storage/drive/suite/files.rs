@@ -7,9 +7,11 @@ use types::RecordKind;
 
 use super::DriveFactory;
 use super::fixture::{
-    Harness, RecordBuilder, bucket, data, object, object_key, prefix_scan, seq_at,
+    EPOCH, Harness, RecordBuilder, bucket, data, fence, object, object_key, prefix_scan, seq_at,
 };
-use crate::api::{Error, NO_SHARD, Scan, ShardRead, ShardReader, VersionSelector};
+use crate::api::{
+    Commit, Error, NO_SHARD, Scan, ShardRead, ShardReader, StageRequest, VersionSelector,
+};
 use crate::record_key::RecordKey;
 
 fn pattern(seed: u8) -> Vec<u8> {
@@ -29,7 +31,10 @@ pub(super) async fn file_is_readable_after_stage_and_commit(factory: &mut impl D
     let unstaged = harness.try_commit(&record_key, &builder).await;
     assert_eq!(unstaged, Err(Error::NotStaged(data(1))));
     // Start staging, then abort.
-    let stage = harness.drive.stage(data(1), Arc::clone(&record_key)).await;
+    let stage = harness
+        .drive
+        .stage(StageRequest::new(data(1), Arc::clone(&record_key)))
+        .await;
     let mut stage = stage.unwrap_or_else(|error| panic!("staging: {error}"));
     stage
         .append(Bytes::from_static(b"half"))
@@ -292,6 +297,39 @@ pub(super) async fn pinned_file_stays_readable(factory: &mut impl DriveFactory) 
         harness.read(data(1), 0, 9).await.is_ok(),
         "survives a restart"
     );
+}
+
+pub(super) async fn commit_ignores_file_staged_for_another_position(
+    factory: &mut impl DriveFactory,
+) {
+    let harness = new_harness(factory).await;
+    let record_key = object("moved");
+    let stage = async |row_position: u8| {
+        let request = StageRequest {
+            row_position: Some(row_position),
+            ..StageRequest::new(data(1), Arc::clone(&record_key))
+        };
+        let mut stager = harness.drive.stage(request).await?;
+        stager.append(vec![row_position].into()).await?;
+        stager.finish().await.map(drop)
+    };
+    let commit = Commit {
+        fence: fence(EPOCH),
+        record_key: Arc::clone(&record_key),
+        record: RecordBuilder::new(1).file(data(1)).build(),
+        inline: None,
+        queued: Vec::new(),
+        row_position: Some(2),
+    };
+    assert_eq!(stage(0).await, Ok(()));
+    let rejected = harness.drive.commit(commit.clone()).await;
+    assert_eq!(rejected.err(), Some(Error::NotStaged(data(1))));
+    // A late file for another position does not replace the committed one either.
+    for row_position in [2, 0] {
+        assert_eq!(stage(row_position).await, Ok(()));
+        assert_eq!(harness.drive.commit(commit.clone()).await.err(), None);
+        assert_eq!(harness.read(data(1), 0, 1).await.as_deref(), Ok(&[2][..]));
+    }
 }
 
 pub(super) async fn heal_installs_new_file_generation(factory: &mut impl DriveFactory) {

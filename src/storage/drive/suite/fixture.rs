@@ -10,8 +10,8 @@ use types::{
 
 use crate::api::{
     Commit, CommitAck, CommitWatermark, Discard, Drive, DriveRecord, Error, Fence, Identity,
-    InlineFrames, Record, RecordsRequest, Scan, ScanPage, ShardRead, ShardReader, VersionSelector,
-    WatermarkUpdate,
+    InlineFrames, Record, RecordsRequest, Scan, ScanPage, ShardRead, ShardReader, StageRequest,
+    VersionSelector, WatermarkUpdate,
 };
 use crate::record_key::{KeySpace, RecordKey};
 
@@ -170,6 +170,7 @@ impl Harness {
                 record: builder.build(),
                 inline,
                 queued: Vec::new(),
+                row_position: None,
             })
             .await
     }
@@ -319,7 +320,10 @@ impl Harness {
     /// Stages a whole file.
     pub(super) async fn stage(&self, data: DataId, record_key: &Arc<RecordKey>, bytes: &[u8]) {
         let staged = async {
-            let mut stage = self.drive.stage(data, Arc::clone(record_key)).await?;
+            let mut stage = self
+                .drive
+                .stage(StageRequest::new(data, Arc::clone(record_key)))
+                .await?;
             for frames in bytes.chunks(1000) {
                 stage.append(Bytes::copy_from_slice(frames)).await?;
             }

@@ -74,6 +74,7 @@ pub(super) async fn entries_commit_with_their_record_and_outlive_it(
         record: RecordBuilder::new(sequence).null().build(),
         inline: None,
         queued: queued.to_vec(),
+        row_position: None,
     };
     let queued = [entry(SLOT, 1, 1), entry(SLOT, 1, 2), entry(SLOT, 2, 1)];
     for (sequence, entries) in [(1, &queued[..2]), (2, &queued[2..])] {

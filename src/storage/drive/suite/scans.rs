@@ -298,6 +298,7 @@ pub(super) async fn scan_above_omits_covered_records(factory: &mut impl DriveFac
         record: old(11).inline(50).build(),
         inline: Some(NO_SHARD),
         queued: Vec::new(),
+        row_position: None,
     });
     lost.await.expect("commit without a shard");
     let update = |floors| WatermarkUpdate {

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use drive::{
     Commit, CommitAck, Discard, Drive, DriveFuture, DriveRecords, Error, Fence, HealWatermarks,
     Identity, MetaWrite, Namespaced, QueueEntry, QueuePage, QueueRead, QueueScan, QueueWrite,
-    RecordKey, RecordsRequest, Scan, ScanPage, ShardRead, ShardReader, ShardStager, Status,
-    WatermarkUpdate,
+    RecordKey, RecordsRequest, Scan, ScanPage, ShardRead, ShardReader, ShardStager, StageRequest,
+    Status, WatermarkUpdate,
 };
 use layout::Layout;
 use parking_lot::Mutex;
@@ -415,8 +415,8 @@ impl Drive for GatedDrive {
         self.read(check, |drive| drive.read_queue(read))
     }
 
-    fn stage(&self, data: DataId, record_key: Arc<RecordKey>) -> DriveFuture<Box<dyn ShardStager>> {
-        self.call(Ok(()), |drive| drive.stage(data, record_key))
+    fn stage(&self, request: StageRequest) -> DriveFuture<Box<dyn ShardStager>> {
+        self.call(Ok(()), |drive| drive.stage(request))
     }
 
     fn unstage(&self, data: DataId) -> DriveFuture<()> {

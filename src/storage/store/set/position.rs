@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use drive::{
     Commit, CommitAck, Discard, Drive, DriveFuture, DriveRecords, Error, QueueEntry, QueueRead,
-    QueueWrite, RecordKey, RecordsRequest, ShardReader, ShardStager, Status,
+    QueueWrite, RecordKey, RecordsRequest, ShardReader, ShardStager, StageRequest, Status,
 };
 use layout::PositionState;
 use types::{DataId, Epoch, Slot};
@@ -39,8 +39,15 @@ impl Position {
         self.rows.with_row(self.slot, |row| row.status(self.index))
     }
 
+    /// Sends a commit, whose [`Commit::row_position`] it sets.
     pub(crate) fn commit(&self, commit: Commit) -> DriveFuture<CommitAck> {
-        self.call(|drive, _| drive.commit(commit))
+        let row_position = u8::try_from(self.index).ok();
+        self.call(move |drive, _| {
+            drive.commit(Commit {
+                row_position,
+                ..commit
+            })
+        })
     }
 
     /// Reads records. Without a fence, the request gets the row's membership index, and is repeated
@@ -79,7 +86,12 @@ impl Position {
         data: DataId,
         record_key: Arc<RecordKey>,
     ) -> DriveFuture<Box<dyn ShardStager>> {
-        self.call(move |drive, _| drive.stage(data, record_key))
+        let request = StageRequest {
+            data,
+            record_key,
+            row_position: u8::try_from(self.index).ok(),
+        };
+        self.call(|drive, _| drive.stage(request))
     }
 
     pub(crate) fn unstage(&self, data: DataId) -> DriveFuture<()> {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use drive::{
     Commit, Discard, Drive, DriveRecord, Fence, InlineFrames, NO_SHARD, QueueEntry, QueueRead,
-    Record, RecordKey, RecordsRequest, ShardRead, VersionSelector,
+    Record, RecordKey, RecordsRequest, ShardRead, StageRequest, VersionSelector,
 };
 use futures_util::StreamExt;
 use quorum::ShardHealth;
@@ -222,6 +222,7 @@ impl KeyCopy {
                 record,
                 inline,
                 queued: self.entries_to_merge(header).await?,
+                row_position: u8::try_from(self.position).ok(),
             })
             .await?;
         // A drive accepts a multipart record even if staged parts have expired meanwhile.
@@ -298,7 +299,11 @@ impl KeyCopy {
         };
         let mut stager = self
             .target
-            .stage(extent.data, Arc::clone(&self.record_key))
+            .stage(StageRequest {
+                data: extent.data,
+                record_key: Arc::clone(&self.record_key),
+                row_position: u8::try_from(self.position).ok(),
+            })
             .await?;
         let frames_per_read = (READ_LEN / layout.frame_len(0).max(1)).max(1);
         for first in (0..layout.stripes()).step_by(frames_per_read) {

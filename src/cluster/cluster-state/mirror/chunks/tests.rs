@@ -4,8 +4,8 @@ use std::sync::atomic::AtomicUsize;
 use std::time::Duration;
 
 use drive::{
-    Commit, CommitAck, Discard, DriveFuture, DriveRecords, Fault, Identity, MemoryDrive, RecordKey,
-    RecordsRequest, Scan, ScanPage, ShardReader, ShardStager, WatermarkUpdate,
+    Commit, CommitAck, Discard, DriveFuture, DriveRecords, Fault, Identity, MemoryDrive,
+    RecordsRequest, Scan, ScanPage, ShardReader, ShardStager, StageRequest, WatermarkUpdate,
 };
 use types::DataId;
 
@@ -62,8 +62,8 @@ impl Drive for LimitedDrive {
     fn discard(&self, discard: Discard) -> DriveFuture<()> {
         self.memory_drive.discard(discard)
     }
-    fn stage(&self, data: DataId, record_key: Arc<RecordKey>) -> DriveFuture<Box<dyn ShardStager>> {
-        self.memory_drive.stage(data, record_key)
+    fn stage(&self, request: StageRequest) -> DriveFuture<Box<dyn ShardStager>> {
+        self.memory_drive.stage(request)
     }
     fn read_shards(&self, files: Arc<[DataId]>) -> Box<dyn ShardReader> {
         self.memory_drive.read_shards(files)

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use drive::{
     Commit, CommitAck, Discard, Drive, DriveFuture, DriveRecords, Error, Identity, MetaWrite,
-    RecordKey, RecordsRequest, Scan, ScanPage, ShardRead, ShardReader, ShardStager, StagedShard,
+    RecordsRequest, Scan, ScanPage, ShardRead, ShardReader, ShardStager, StageRequest, StagedShard,
     Status, WatermarkUpdate,
 };
 use types::DataId;
@@ -68,9 +68,9 @@ impl Drive for StubDrive {
     fn discard(&self, _: Discard) -> DriveFuture<()> {
         unsupported()
     }
-    fn stage(&self, data: DataId, _: Arc<RecordKey>) -> DriveFuture<Box<dyn ShardStager>> {
+    fn stage(&self, request: StageRequest) -> DriveFuture<Box<dyn ShardStager>> {
         Box::pin(ready(Ok(
-            Box::new(CountingStage(data, 0)) as Box<dyn ShardStager>
+            Box::new(CountingStage(request.data, 0)) as Box<dyn ShardStager>
         )))
     }
     fn read_shards(&self, _: Arc<[DataId]>) -> Box<dyn ShardReader> {

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drive::{Drive, Identity, RecordKey, ShardRead, Status};
+use drive::{Drive, Identity, RecordKey, ShardRead, StageRequest, Status};
 use futures_util::stream::{self, BoxStream, StreamExt};
 use http::header::CONTENT_LENGTH;
 use http::{Method, Request, Response};
@@ -346,7 +346,9 @@ impl SarsenRpc {
     async fn stage(&self) -> usize {
         let key = ObjectKey::parse("key").expect("invalid key");
         let record_key = Arc::new(RecordKey::object(BucketId::from_u64(1), &key));
-        let stage = self.drive.stage(DataId::from_bytes([5; 16]), record_key);
+        let stage = self
+            .drive
+            .stage(StageRequest::new(DataId::from_bytes([5; 16]), record_key));
         let mut stage = stage.await.expect("failed to start staging");
         for _ in 0..self.count {
             stage

@@ -15,8 +15,8 @@ use bytes::Bytes;
 use drive::{
     Commit, CommitAck, Discard, Drive, DriveFuture, DriveRecords, Error, Fault, HealWatermarks,
     Identity, MemoryDrive, MetaWrite, QueueEntry, QueuePage, QueueRead, QueueScan, QueueWrite,
-    RecordKey, RecordsRequest, Scan, ScanPage, ShardRead, ShardReader, ShardStager, StagedShard,
-    Status, VersionSelector, WatermarkUpdate,
+    RecordKey, RecordsRequest, Scan, ScanPage, ShardRead, ShardReader, ShardStager, StageRequest,
+    StagedShard, Status, VersionSelector, WatermarkUpdate,
 };
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
@@ -310,18 +310,13 @@ impl DriveClient {
     }
 
     /// Starts staging a shard file.
-    fn start_staging(
-        &self,
-        data: DataId,
-        record_key: Arc<RecordKey>,
-    ) -> DriveFuture<Box<dyn ShardStager>> {
+    fn start_staging(&self, request: StageRequest) -> DriveFuture<Box<dyn ShardStager>> {
         if self.is_local() {
-            return self.call_local(|drive| drive.stage(data, record_key));
+            return self.call_local(|drive| drive.stage(request));
         }
         let stage = RemoteStage {
             client: self.clone(),
-            data,
-            record_key,
+            request,
             frames: Vec::new(),
         };
         let started = self.call(false, |_| Box::pin(ready(Ok(()))));
@@ -599,9 +594,9 @@ impl Drive for DriveClient {
         self.call(true, move |drive| drive.read_queue(read))
     }
 
-    fn stage(&self, data: DataId, record_key: Arc<RecordKey>) -> DriveFuture<Box<dyn ShardStager>> {
-        let handle = self.open_handle(&format!("the staged shard file {data}"));
-        let started = self.start_staging(data, record_key);
+    fn stage(&self, request: StageRequest) -> DriveFuture<Box<dyn ShardStager>> {
+        let handle = self.open_handle(&format!("the staged shard file {}", request.data));
+        let started = self.start_staging(request);
         Box::pin(async move {
             let stage = OpenStage {
                 stage: started.await?,
@@ -682,8 +677,7 @@ const REMOTE_METADATA_ERROR: Error = Error::Io(std::io::ErrorKind::Unsupported);
 /// A shard file for a remote drive, buffered and sent in one message.
 struct RemoteStage {
     client: DriveClient,
-    data: DataId,
-    record_key: Arc<RecordKey>,
+    request: StageRequest,
     frames: Vec<Bytes>,
 }
 
@@ -699,12 +693,11 @@ impl ShardStager for RemoteStage {
     fn finish(self: Box<Self>) -> DriveFuture<StagedShard> {
         let Self {
             client,
-            data,
-            record_key,
+            request,
             frames,
         } = *self;
         client.call(false, move |drive| {
-            let stage = drive.stage(data, record_key);
+            let stage = drive.stage(request);
             Box::pin(async move {
                 let mut stage = stage.await?;
                 for piece in frames {

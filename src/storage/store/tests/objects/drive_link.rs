@@ -10,7 +10,7 @@ use bytes::Bytes;
 use drive::{
     Commit, CommitAck, Discard, Drive, DriveFuture, DriveRecords, Error, Identity, InlineFrames,
     LocalDrive, MetaWrite, RecordsRequest, Scan, ScanPage, ShardRead, ShardReader, ShardStager,
-    Status, VersionSelector, WatermarkUpdate,
+    StageRequest, Status, VersionSelector, WatermarkUpdate,
 };
 use parking_lot::Mutex;
 use types::{DataId, Epoch, RecordKind, SequenceNumber};
@@ -321,13 +321,9 @@ impl Drive for DriveLink {
         }
     }
 
-    fn stage(
-        &self,
-        data: DataId,
-        record_key: Arc<drive::RecordKey>,
-    ) -> DriveFuture<Box<dyn ShardStager>> {
+    fn stage(&self, request: StageRequest) -> DriveFuture<Box<dyn ShardStager>> {
         match self.reachable_drive() {
-            Some(drive) => drive.stage(data, record_key),
+            Some(drive) => drive.stage(request),
             None => offline_reply(),
         }
     }

@@ -302,6 +302,7 @@ async fn start_after_interrupted_import(fixture: &Fixture) -> Arc<Store> {
         record: Arc::new(record),
         inline: None,
         queued: Vec::new(),
+        row_position: None,
     };
     fixture.drives[3].commit(commit).await.unwrap();
     grant(&store, 2);

@@ -135,6 +135,7 @@ impl Deployment {
                     }),
                     inline: None,
                     queued: Vec::new(),
+                    row_position: None,
                 };
                 let set =
                     &self.drives[2 * (location.slot.index() % (self.drives.len() / 2))..][..2];

@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use drive::{
     Commit, CommitAck, Discard, Drive, DriveFuture, DriveRecords, Fault, Identity, MemoryDrive,
-    MetaWrite, RecordKey, RecordsRequest, Scan, ScanPage, ShardReader, ShardStager, Status,
+    MetaWrite, RecordsRequest, Scan, ScanPage, ShardReader, ShardStager, StageRequest, Status,
     WatermarkUpdate,
 };
 use parking_lot::Mutex;
@@ -121,8 +121,8 @@ impl Drive for HookedDrive {
     fn discard(&self, discard: Discard) -> DriveFuture<()> {
         self.drive.discard(discard)
     }
-    fn stage(&self, data: DataId, record_key: Arc<RecordKey>) -> DriveFuture<Box<dyn ShardStager>> {
-        self.drive.stage(data, record_key)
+    fn stage(&self, request: StageRequest) -> DriveFuture<Box<dyn ShardStager>> {
+        self.drive.stage(request)
     }
     fn unstage(&self, data: DataId) -> DriveFuture<()> {
         self.drive.unstage(data)

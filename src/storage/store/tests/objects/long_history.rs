@@ -360,6 +360,7 @@ async fn tombstones_are_collected_only_after_void_records_are_discarded() {
             }),
             inline: None,
             queued: Vec::new(),
+            row_position: None,
         });
         commit.await.unwrap();
         for id in ids {

@@ -54,6 +54,7 @@ async fn inject_interrupted_write(from: &[MemoryDrive], to: &[MemoryDrive]) {
             record,
             inline: found.inline,
             queued: Vec::new(),
+            row_position: None,
         });
         commit.await.unwrap();
     }

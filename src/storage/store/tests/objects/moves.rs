@@ -13,8 +13,8 @@ use tokio::time::{sleep, timeout};
 use types::{Epoch, Geometry, SlotMask};
 
 use crate::fixture::{
-    Fixture, bucket, content, delete, find, flip_bit, get, grant, headers, key, list_keys,
-    list_request, put, quiesce, record_id, slot_of,
+    ChunkedBody, Fixture, bucket, content, delete, find, flip_bit, get, grant, headers, key,
+    list_keys, list_request, put, put_params, quiesce, record_id, slot_of,
 };
 use crate::heal_scan::run_scan;
 use crate::uploads;
@@ -28,6 +28,8 @@ pub(crate) struct Cluster {
     layout: Layout,
     index: u64,
     slots: SlotMask,
+    /// The move that the methods carry out.
+    next: Move,
 }
 
 impl Cluster {
@@ -43,6 +45,11 @@ impl Cluster {
             layout,
             index: 1,
             slots: SlotMask::default(),
+            next: Move {
+                position: 0,
+                source: 0,
+                target: width.into(),
+            },
         };
         cluster.apply_to(&cluster.store);
         cluster
@@ -128,17 +135,13 @@ impl Cluster {
     /// Plans the move in the slots of these keys.
     fn plan(&mut self, names: &[&str]) {
         self.slots = names.iter().map(|name| slot_of(name)).collect();
-        let planned = Move {
-            position: 0,
-            source: 0,
-            target: self.layout.width.into(),
-        };
         let moves = self
             .slots
             .iter()
-            .map(|slot| (slot.number(), vec![planned]))
+            .map(|slot| (slot.number(), vec![self.next]))
             .collect();
         self.change(LayoutChange::Schedule(Schedule {
+            based_on: self.layout.plan_revision,
             moves,
             ..Schedule::default()
         }));
@@ -146,13 +149,13 @@ impl Cluster {
 
     fn transfer(&self, kind: TransferKind) -> Transfer {
         let route = Route {
-            position: 0,
-            target: self.layout.width.into(),
+            position: self.next.position,
+            target: self.next.target,
             fence: Epoch::default(),
         };
         self.mover().transfer(
             kind,
-            0,
+            self.next.source,
             self.slots.iter().map(|slot| (slot, route)).collect(),
         )
     }
@@ -160,7 +163,7 @@ impl Cluster {
     fn step(&mut self, step: Step) -> Epoch {
         let rows = self.slots.iter().map(|slot| RowRef {
             slot: slot.number(),
-            position: 0,
+            position: self.next.position,
             fence: self.layout.rows[slot.index()].fence,
         });
         self.change(LayoutChange::Step(step, rows.collect()))
@@ -428,6 +431,42 @@ async fn unreadable_index_or_failing_target_drops_the_slot() {
             "{fault:?}"
         );
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn drive_that_changes_its_position_during_an_upload_gets_the_right_shard() {
+    let mut cluster = Cluster::new(2, 2);
+    let (store, bytes) = (Arc::clone(&cluster.store), content(LARGE, 1));
+    let mut body = ChunkedBody::slow(&bytes, Duration::from_secs(1));
+    let (key, params) = (key("a"), put_params(LARGE));
+    let move_twice = async {
+        // By then, the drives have received a part of their shards.
+        sleep(Duration::from_secs(20)).await;
+        let transfer = cluster.copy(&["a"]).await;
+        cluster.switch(transfer).await;
+        cluster.purge().await;
+        let slots = vec![(slot_of("a").number(), cluster.index)];
+        cluster.change(LayoutChange::Cleaned { drive: 0, slots });
+        cluster.next = Move {
+            position: 1,
+            source: 1,
+            target: 0,
+        };
+        let transfer = cluster.copy(&["a"]).await;
+        cluster.switch(transfer).await;
+    };
+    let (written, ()) = tokio::join!(store.put(bucket(), &key, &params, &mut body), move_twice);
+    written.unwrap();
+    let row = &cluster.layout.rows[slot_of("a").index()];
+    assert_eq!(row.drives, [4, 0, 2, 3]);
+    quiesce().await;
+    for drive in &cluster.fixture.drives[2..4] {
+        drive
+            .files()
+            .into_iter()
+            .for_each(|data| assert!(drive.remove_shard(data)));
+    }
+    assert!(get(&store, "a").await == Ok(bytes));
 }
 
 #[tokio::test(start_paused = true)]

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use bytes::Bytes;
 use drive::{
     Commit, CommitAck, Discard, Drive, DriveFuture, DriveRecords, Fault, Identity, MemoryDrive,
-    MetaWrite, RecordKey, RecordsRequest, Scan, ScanPage, ShardReader, ShardStager, Status,
+    MetaWrite, RecordsRequest, Scan, ScanPage, ShardReader, ShardStager, StageRequest, Status,
     WatermarkUpdate,
 };
 use store::{Error, HealDepth, Part, Store, StoreServices};
@@ -78,8 +78,8 @@ impl Drive for CrashingDrive {
             self.drive.discard(discard)
         })
     }
-    fn stage(&self, data: DataId, record_key: Arc<RecordKey>) -> DriveFuture<Box<dyn ShardStager>> {
-        fused!(self, self.drive.stage(data, record_key))
+    fn stage(&self, request: StageRequest) -> DriveFuture<Box<dyn ShardStager>> {
+        fused!(self, self.drive.stage(request))
     }
     fn unstage(&self, data: DataId) -> DriveFuture<()> {
         fused!(self, self.drive.unstage(data))
