@@ -409,6 +409,9 @@ fn spread_over_domains(mut nodes: Vec<(u64, Labels)>) -> Vec<u64> {
 
 /// Returns the next voter set: the voters that are still candidates, plus the best candidates that
 /// have caught up. No voter is demoted until that set has more than half of its target size.
+///
+/// Two voters tolerate no failure. While a third candidate catches up, an outgoing voter therefore
+/// keeps its vote. If that one is unplugged, the other two still form a majority.
 fn next_voters(
     voters: &BTreeSet<u64>,
     candidates: &[u64],
@@ -422,6 +425,10 @@ fn next_voters(
         .filter(|node| !voters.contains(node) && is_caught_up(node));
     next.extend(promotable.take(free));
     let has_majority = 2 * next.len() > candidates.len().min(VOTERS_MAX);
+    if next.len() + 1 == FAULT_TOLERANT_VOTERS_MIN && candidates.len() > next.len() {
+        let outgoing = voters.difference(&next).copied().find(is_caught_up);
+        next.extend(outgoing);
+    }
     if has_majority || next.is_superset(voters) {
         next
     } else {
@@ -459,6 +466,17 @@ fn swap_voter(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn outgoing_voter_keeps_its_vote_until_a_third_candidate_has_caught_up() {
+        let next = |voters: &[u64], lagging: u64| {
+            let voters = voters.iter().copied().collect();
+            Vec::from_iter(next_voters(&voters, &[1, 2, 3], |node| *node != lagging))
+        };
+        assert_eq!(next(&[1, 3, 4], 2), [1, 3, 4]);
+        assert_eq!(next(&[1, 3, 4, 5], 2), [1, 3, 4], "both may be unplugged");
+        assert_eq!(next(&[1, 3, 4], 0), [1, 2, 3]);
+    }
 
     #[test]
     fn demotion_that_leaves_half_of_the_voters_offline_cannot_commit() {
