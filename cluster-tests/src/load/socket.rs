@@ -5,6 +5,7 @@ use std::io::Result;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use rustls::crypto::aws_lc_rs::default_provider;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use rustls::{ClientConfig, RootCertStore};
@@ -24,7 +25,8 @@ pub(super) fn load_tls_config(path: &str) -> anyhow::Result<TlsConfig> {
     let mut roots = RootCertStore::empty();
     roots.add(CertificateDer::from_pem_file(path)?)?;
     Ok(Arc::new(
-        ClientConfig::builder()
+        ClientConfig::builder_with_provider(Arc::new(default_provider()))
+            .with_safe_default_protocol_versions()?
             .with_root_certificates(roots)
             .with_no_client_auth(),
     ))

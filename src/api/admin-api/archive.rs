@@ -35,7 +35,7 @@ pub(crate) fn unpack(archive: &[u8]) -> Result<Files, S3Error> {
     let mut budget = UNPACKED_LEN_MAX;
     for index in 0..archive.len() {
         let mut file = archive.by_index(index).map_err(malformed)?;
-        let name = file.name().to_owned();
+        let name = file.name().map_err(malformed)?.into_owned();
         let mut bytes = Vec::new();
         // The size declared in the archive cannot be trusted.
         let read = (&mut file).take(budget + 1).read_to_end(&mut bytes);

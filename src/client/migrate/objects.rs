@@ -324,7 +324,7 @@ impl Walk {
         let phase = self.phase;
         let context = &bucket.context;
         let is_scan = phase == Phase::Scan;
-        let target = Some((&context.target, &*bucket.name)).filter(|_| bucket.existed || !is_scan);
+        let target = (bucket.existed || !is_scan).then_some((&context.target, &*bucket.name));
         let mut listing = MergedListing::start((&context.source, &bucket.name), target, "").await?;
         let finds_hidden_keys = is_scan
             && context.options.finds_hidden_keys

@@ -154,13 +154,13 @@ impl Settings {
                 context,
                 &context.source,
                 &buckets,
-                Some(context.source.access_key()).filter(|_| with_identities)
+                with_identities.then_some(context.source.access_key())
             ),
             Snapshot::read(
                 context,
                 &context.target,
                 &buckets,
-                Some(&*context.target_root).filter(|_| with_identities)
+                with_identities.then_some(&*context.target_root)
             ),
         )?;
         for name in &buckets {
@@ -459,7 +459,7 @@ impl Settings {
                 .iter()
                 .map(|(setting, _)| (*setting).clone())
                 .collect();
-            let root = Some(&*context.target_root).filter(|_| self.with_identities);
+            let root = self.with_identities.then_some(&*context.target_root);
             let after = Snapshot::read(context, &context.target, &self.buckets, root).await?;
             for setting in changed
                 .iter()

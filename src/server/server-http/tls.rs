@@ -197,7 +197,7 @@ impl Certificates {
             let was_rejected = before.rejected.contains(&origin);
             if was_rejected || old.as_ref().is_some_and(|old| old.origin == origin) {
                 after.loaded.extend(old);
-                after.rejected.extend(Some(origin).filter(|_| was_rejected));
+                after.rejected.extend(was_rejected.then_some(origin));
                 continue;
             }
             match self.source.read(&pair) {

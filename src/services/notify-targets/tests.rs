@@ -156,8 +156,9 @@ async fn serve() -> (u16, Requests) {
     let requests = Requests::default();
     let shared = Arc::clone(&requests);
     tokio::spawn(async move {
-        for number in 0.. {
+        loop {
             let (stream, _) = listener.accept().await.unwrap();
+            let number = shared.lock().unwrap().len();
             shared.lock().unwrap().push(Vec::new());
             tokio::spawn(respond(stream, number, Arc::clone(&shared)));
         }

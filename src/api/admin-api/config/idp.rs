@@ -134,7 +134,7 @@ fn list_entry(section: Section, settings: &Settings, ctx: &AdminContext) -> Opti
         role_arn: value(ROLE_KEY).map(|value| value.value.clone()),
         kind: kind(section.subsystem),
         enabled: value(section.subsystem.endpoint()?.name).is_some() && !is_off,
-        name: Some(section.target).filter(|_| !info.is_empty())?,
+        name: (!info.is_empty()).then_some(section.target)?,
     })
 }
 

@@ -181,7 +181,7 @@ impl LdapProvider {
             let mut conn = self.open_connection().await?;
             let any = "(objectClass=*)";
             let found = search(&mut conn, &name, Scope::Base, any, NO_ATTRIBUTES, 1).await?;
-            Ok(Some(name).filter(|_| !found.is_empty()))
+            Ok((!found.is_empty()).then_some(name))
         })
         .await
     }

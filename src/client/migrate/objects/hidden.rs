@@ -107,10 +107,10 @@ pub(super) async fn find_below(
     let mut keys = BTreeSet::new();
     for below in Vec::from_iter(levels.chain(["/*/**".to_owned()])) {
         let archive = inspect(client, bucket, &format!("{pattern}{below}{METADATA_FILE}")).await?;
-        keys.extend(
-            keys_of(&Vec::from_iter(archive.file_names()), bucket)
-                .ok_or_else(|| invalid_response(client))?,
-        );
+        let names: Result<Vec<_>, _> = archive.file_names().collect();
+        let names = names.map_err(|_| invalid_response(client))?;
+        let paths = Vec::from_iter(names.iter().map(AsRef::as_ref));
+        keys.extend(keys_of(&paths, bucket).ok_or_else(|| invalid_response(client))?);
     }
     Ok(keys)
 }
@@ -133,8 +133,8 @@ pub(super) async fn is_on_drives(
     {
         Err(error) if !error.is_retryable() => Ok(false),
         archive => Ok(archive?
-            .file_names()
-            .any(|name| name.ends_with(METADATA_FILE))),
+            .file_names_raw()
+            .any(|name| name.ends_with(METADATA_FILE.as_bytes()))),
     }
 }
 
@@ -149,7 +149,7 @@ pub(crate) async fn format_times(client: &S3Client) -> Result<Vec<String>, Error
         let file = archive
             .by_index_raw(index)
             .ok()
-            .filter(|file| file.name().ends_with("/format.json"))?;
+            .filter(|file| file.name_raw().ends_with(b"/format.json"))?;
         Some(format!("{:08x} {}", file.crc32(), file.last_modified()?))
     };
     Ok(indices.filter_map(describe).collect())

@@ -133,9 +133,10 @@ async fn status_reaches_all_nodes() {
     all[2].publish(&status);
     for members in &all {
         wait_for_view(members, 1_000, |view| view[2].status == status).await;
+        let levels = members.format_levels().into_values();
         assert_eq!(
-            Vec::from_iter(members.format_levels().into_values()),
-            [1..=2]
+            Vec::from_iter(levels.map(|range| range.into_inner())),
+            [(1, 2)]
         );
         assert_eq!(members.rejected_messages(), 0);
     }

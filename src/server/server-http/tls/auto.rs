@@ -35,7 +35,7 @@ pub(crate) fn machine_names(interfaces: &[IpAddr]) -> Vec<String> {
         .into_owned();
     let mut names = vec!["localhost".to_owned()];
     let usable = ServerName::try_from(host.as_str()).is_ok() && host != "localhost";
-    names.extend(Some(host).filter(|_| usable));
+    names.extend(usable.then_some(host));
     names.extend(["127.0.0.1".to_owned(), "::1".to_owned()]);
     for address in interfaces.iter().map(IpAddr::to_string) {
         if !names.contains(&address) {

@@ -43,7 +43,7 @@ impl Throttle {
         let latest = now + millis(ALLOWANCE + DELAY_MAX);
         let add = |drained: u64| Some(latest.min(drained.max(now) + millis(cost)));
         // The closure never declines.
-        let _ = self.counter(address).fetch_update(Relaxed, Relaxed, add);
+        let _ = self.counter(address).try_update(Relaxed, Relaxed, add);
     }
 
     /// Returns how long an attempt from an address must wait.

@@ -171,7 +171,7 @@ impl Segment {
     pub(super) fn sub_live(&self, bytes: u64) {
         let _ = self
             .live
-            .fetch_update(Ordering::Relaxed, Ordering::Relaxed, |live| {
+            .try_update(Ordering::Relaxed, Ordering::Relaxed, |live| {
                 Some(live.saturating_sub(bytes))
             });
     }

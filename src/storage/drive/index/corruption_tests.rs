@@ -201,7 +201,7 @@ fn keys_lost_by_salvage(older: &[Vec<u8>], newer: &[Vec<u8>], offset: u64) -> Ve
 #[test]
 fn salvage_loses_no_keys_between_metadata_and_records() {
     let spaces = [(0, 8), (0, 9), (0, 10), (1, 1), (9, 1)];
-    let keys = |(bucket, space)| [b'a', b'z'].map(|name| index_key(bucket, space, name));
+    let keys = |(bucket, space)| b"az".map(|name| index_key(bucket, space, name));
     let older: Vec<_> = spaces.into_iter().flat_map(keys).collect();
     let newer = [(0, 8), (0, 10), (9, 1)].map(|(bucket, space)| index_key(bucket, space, b'z'));
     for (key, offset) in newer.iter().zip([500, 1600, 2700]) {

@@ -197,10 +197,10 @@ unsafe fn step512<const R: usize, const U: usize>(
     at: usize,
 ) {
     let mut sums = [[_mm512_setzero_si512(); U]; R];
-    let pairs = inputs.chunks_exact(2);
-    let single = pairs.remainder().iter().zip(&matrices[inputs.len() & !1..]);
+    let (pairs, remainder) = inputs.as_chunks::<2>();
+    let single = remainder.iter().zip(&matrices[inputs.len() & !1..]);
     // Two products at a time: one instruction adds both.
-    for (pair, matrices) in pairs.zip(matrices.chunks_exact(2)) {
+    for (pair, matrices) in pairs.iter().zip(matrices.as_chunks::<2>().0) {
         // SAFETY: the caller has `64 * U` bytes after `at` in every input.
         let [first, second] = unsafe { [load512::<U>(pair[0], at), load512::<U>(pair[1], at)] };
         for r in 0..R {

@@ -347,13 +347,13 @@ fn advance_x8_with(
     let mut state = columns.map(|c| unsafe { _mm256_loadu_si256(c.as_ptr().cast()) });
     for block in 0..count {
         let mut words = [state[0]; 16];
-        for (half, words) in words.chunks_exact_mut(8).enumerate() {
+        for (half, words) in words.as_chunks_mut().0.iter_mut().enumerate() {
             let mut rows = [state[0]; 8];
             for (row, input) in rows.iter_mut().zip(inputs) {
                 // SAFETY: a block has 64 bytes, of which the first or last 32 are loaded.
                 *row = unsafe { _mm256_loadu_si256(input[block].as_ptr().add(32 * half).cast()) };
             }
-            words.copy_from_slice(&transpose8(rows));
+            *words = transpose8(rows);
         }
         state = compress(state, &words);
     }

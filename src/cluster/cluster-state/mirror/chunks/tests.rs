@@ -31,7 +31,7 @@ impl Drive for LimitedDrive {
         if len > WRITE_LEN_MAX
             || self
                 .writes_left
-                .fetch_update(ordering, ordering, spend)
+                .try_update(ordering, ordering, spend)
                 .is_err()
         {
             return Box::pin(std::future::ready(Err(drive::Error::Timeout)));

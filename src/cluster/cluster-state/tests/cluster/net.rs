@@ -91,7 +91,7 @@ impl Net {
         proposes
             && self
                 .responses_to_drop
-                .fetch_update(set, fetch, decrement)
+                .try_update(set, fetch, decrement)
                 .is_ok()
     }
 }

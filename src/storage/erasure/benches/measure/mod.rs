@@ -72,11 +72,11 @@ pub(crate) fn header() -> String {
 
 fn fill(memory: &mut [u8]) {
     let mut state = 0x9e37_79b9_7f4a_7c15u64;
-    for word in memory.chunks_exact_mut(8) {
+    for word in memory.as_chunks_mut().0 {
         state ^= state << 13;
         state ^= state >> 7;
         state ^= state << 17;
-        word.copy_from_slice(&state.to_le_bytes());
+        *word = state.to_le_bytes();
     }
 }
 

@@ -82,8 +82,8 @@ async fn stalled_drive_does_not_delay_listing() {
         put(&store, key, b"x").await;
     }
     quiesce().await;
-    for drive_index in 0..4 {
-        fixture.drives[drive_index].inject_fault(Fault::Stall);
+    for (drive_index, drive) in fixture.drives.iter().enumerate() {
+        drive.inject_fault(Fault::Stall);
         let started = tokio::time::Instant::now();
         for offset in [0_usize, 10, 20] {
             let request = ListRequest {
@@ -98,7 +98,7 @@ async fn stalled_drive_does_not_delay_listing() {
             );
         }
         assert!(started.elapsed() < Duration::from_secs(1), "{drive_index}");
-        fixture.drives[drive_index].clear_fault(Fault::Stall);
+        drive.clear_fault(Fault::Stall);
     }
 }
 

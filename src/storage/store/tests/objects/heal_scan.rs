@@ -591,13 +591,13 @@ async fn scrub_repairs_every_flipped_bit() {
         assert_eq!((scrub.repaired, scrub.unhealed), (flips, 0), "{scrub:?}");
         let again = run_scan(&store, HealDepth::Shards).await;
         assert!(again.is_healed(), "{again:?}");
-        for offline in 0..fixture.drives.len() {
-            fixture.drives[offline].inject_fault(Fault::Offline);
+        for drive in &fixture.drives {
+            drive.inject_fault(Fault::Offline);
             for size in &SIZES[1..] {
                 let read = get(&store, &format!("{size}")).await;
                 assert!(read == Ok(content(*size, 1)), "{size} {:?}", read.err());
             }
-            fixture.drives[offline].clear_fault(Fault::Offline);
+            drive.clear_fault(Fault::Offline);
         }
         assert_eq!(
             store.counters().bad_shards(),
@@ -675,8 +675,8 @@ async fn heal_queue_repairs_immediately_or_defers_to_scan() {
     assert!(run_scan(&store, HealDepth::Records).await.is_healed());
     put(&store, "flipped", &content(300 << 10, 1)).await;
     let id = record_id(&store, "flipped").await;
-    for drive_index in 0..2 {
-        assert!(flip_bit(&fixture.drives[drive_index], "flipped", id, 50));
+    for drive in &fixture.drives[..2] {
+        assert!(flip_bit(drive, "flipped", id, 50));
     }
     get(&store, "flipped").await.unwrap();
     assert_eq!(store.healer().queue_len(), 1);

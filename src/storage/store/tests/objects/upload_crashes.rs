@@ -38,7 +38,7 @@ impl CrashingDrive {
 fn try_decrement(counter: &AtomicUsize) -> bool {
     let decrement = |counter: usize| counter.checked_sub(1);
     counter
-        .fetch_update(Ordering::Relaxed, Ordering::Relaxed, decrement)
+        .try_update(Ordering::Relaxed, Ordering::Relaxed, decrement)
         .is_ok()
 }
 

@@ -449,8 +449,8 @@ async fn parts_corrupt_on_different_drives_are_recoverable() {
     let scrubbed = run_scan(&store, HealDepth::Shards).await;
     assert_eq!((scrubbed.lost, scrubbed.repaired), (0, 4), "{scrubbed:?}");
     assert!(run_scan(&store, HealDepth::Shards).await.is_healed());
-    for drive_index in 0..3 {
-        assert!(fixture.drives[drive_index].corrupt_shard(found[2].extent.data, 50));
+    for drive in &fixture.drives[..3] {
+        assert!(drive.corrupt_shard(found[2].extent.data, 50));
     }
     assert_eq!(
         run_scan(&store, HealDepth::Shards).await.lost,
