@@ -5,14 +5,20 @@
 #
 # BASE is any image of Debian 12 or later, and no older than the Debian of BUILDER.
 ARG BASE=debian:12-slim
-ARG BUILDER=rust:1.95-slim-bookworm
+ARG BUILDER=rust:1.100-slim-bookworm
+ARG NODE=node:26-bookworm-slim
+
+FROM ${NODE} AS console
+WORKDIR /source
+COPY . .
+# scripts/lab supplies a prebuilt binary instead of the source.
+RUN test -x sarsen || scripts/console
 
 FROM ${BUILDER} AS builder
 WORKDIR /source
-COPY . .
-# scripts/lab supplies a prebuilt binary instead of the source. Building jemalloc requires make.
-RUN test -x sarsen || { apt-get update -q && apt-get install -q -y --no-install-recommends make nodejs npm \
-    && scripts/console \
+COPY --from=console /source .
+# Building jemalloc requires make.
+RUN test -x sarsen || { apt-get update -q && apt-get install -q -y --no-install-recommends make \
     && SARSEN_REQUIRE_CONSOLE=1 cargo build --release --locked -p server --features brokers \
     && scripts/manual && mv target/release/sarsen target/manual . && rm -rf target .tools; }
 # A prebuilt binary may come without the manual.

@@ -15,7 +15,7 @@ or the shares on the given drives.
 
 Exit code: 0 if all records are healthy and nothing is damaged, 1 otherwise, 2 for a usage error.
 
-Requires Python 3.9 and `cryptography`. Hashes about 500 MB/s with the `blake3` package, and under 1
+Requires Python 3.11 and `cryptography`. Hashes about 500 MB/s with the `blake3` package, and under 1
 MB/s without.
 """
 

@@ -35,18 +35,33 @@ require_build_tools() {
     require 'cc --version && make --version && test -e /usr/include/stdlib.h' gcc make libc6-dev
 }
 
+# Sets `python` to the interpreter of the version in .python-version.
+require_python() {
+    local version
+    version=$(< .python-version)
+    python=python$version
+    require_conda "$python" "python=$version"
+}
+
+# Puts Node.js 26 or later in PATH. An older one is ignored.
+require_node() {
+    local major=26 prefix=$PWD/.tools/node
+    PATH=$prefix/bin:$PATH
+    if node -e "process.exit(parseInt(process.versions.node) < $major ? 1 : 0)" 2>/dev/null; then return; fi
+    install_conda "$prefix" "nodejs=$major" || fail "Node.js $major not found; install it from https://nodejs.org"
+    hash -r
+}
+
 # Creates a Python environment with exactly the pinned packages, unless it is current.
 require_venv() { # DIRECTORY PINS
     local venv=$1 pins=$2 python
-    if cmp -s "$pins" "$venv/installed.txt"; then return; fi
-    # Debian's interpreter is built with PGO and is a third faster than a pyenv build.
-    python=$(PATH=/usr/bin command -v python3.11 || echo python3)
-    require "$python -m ensurepip --version && $python -c 'import tomllib'" python3 python3-venv
+    if cat .python-version "$pins" | cmp -s - "$venv/installed.txt"; then return; fi
+    require_python
     log "installing $pins into $venv"
     "$python" -m venv --clear "$venv"
     "$venv/bin/pip" install --quiet --retries 10 --no-deps --no-compile -r "$pins"
     "$venv/bin/pip" check
-    cp "$pins" "$venv/installed.txt"
+    cat .python-version "$pins" > "$venv/installed.txt"
 }
 
 # Installs pytest, ruff, the S3 clients and Playwright into .venv.
@@ -99,15 +114,20 @@ require_brokers() {
     require_jars kafka
 }
 
+require_java() {
+    javac --release 25 --version >/dev/null 2>&1 && command -v mvn >/dev/null ||
+        fail "JDK 25 or Maven not found; install JDK 25 and Maven 3.10, and retry"
+}
+
 # Downloads the libraries of cluster-tests/fixtures/NAME-pom.xml into .tools/NAME/libs.
 require_jars() { # NAME
-    require 'command -v java && command -v mvn' default-jre-headless maven
+    require_java
     local pom=cluster-tests/fixtures/$1-pom.xml prefix=$PWD/.tools/$1
     if cmp -s "$pom" "$prefix/pom.xml"; then return; fi
     log "installing $1 into .tools"
     rm -rf "$prefix"
     mvn --quiet --batch-mode --file "$pom" -DoutputDirectory="$prefix/libs" \
-        org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies ||
+        org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies ||
         fail "could not download $1 with Maven"
     cp "$pom" "$prefix/pom.xml"
 }
@@ -119,15 +139,18 @@ require_release_tools() {
     require_mdbook
 }
 
+install_conda() { # PREFIX PACKAGE
+    command -v micromamba >/dev/null || return
+    log "installing $2 into .tools"
+    micromamba create --quiet --yes -p "$1" -c conda-forge "$2"
+}
+
 # Installs a conda-forge package into .tools, unless its program is in PATH.
 require_conda() { # PROGRAM PACKAGE
     local prefix=$PWD/.tools/$1
     PATH=$PATH:$prefix/bin
     if command -v "$1" >/dev/null; then return; fi
-    log "installing $1 into .tools"
-    command -v micromamba >/dev/null &&
-        micromamba create --quiet --yes -p "$prefix" -c conda-forge "$2" ||
-        fail "could not install $1 with micromamba; put it in PATH and retry"
+    install_conda "$prefix" "$2" || fail "could not install $1 with micromamba; put it in PATH and retry"
 }
 
 # Installs a Cargo subcommand into .tools, unless it is in PATH.

@@ -16,13 +16,17 @@ jobs:
           - { arch: arm64, runner: ubuntu-24.04-arm }
     runs-on: ${{ matrix.runner }}
     # The binary must run with the C library of Debian 12.
-    container: rust:1.95-bookworm
+    container: rust:1.100-bookworm
     environment: release
     timeout-minutes: 120
     steps:
       - uses: actions/checkout@v5
         with:
           persist-credentials: false
+      - uses: actions/setup-node@v6
+        with:
+          node-version: 26
+          package-manager-cache: false
       - name: Build the binary, without access to the key
         run: |
           grep -qxF "version = \"${GITHUB_REF_NAME#v}\"" Cargo.toml ||
@@ -73,7 +77,8 @@ jobs:
           for arch in amd64 arm64; do
             tar -xf target/dist/latest-linux-"$arch".bundle -C target sarsen
             tar -c Dockerfile docker -C target sarsen manual | docker buildx build --push \
-              --platform "linux/$arch" --build-arg BUILDER=debian:12-slim --tag "$image-$arch" -
+              --platform "linux/$arch" --build-arg BUILDER=debian:12-slim \
+              --build-arg NODE=debian:12-slim --tag "$image-$arch" -
           done
           docker buildx imagetools create --tag "$image" "$image-amd64" "$image-arm64"
       - name: Create a draft release

@@ -48,7 +48,7 @@ class Counters(typing.NamedTuple):
     busy_seconds: float
 
     def __sub__(self, other):
-        return Counters(*map(operator.sub, self, other))
+        return Counters(*map(operator.sub, self, other, strict=True))
 
 
 def sum_counters(counters):
@@ -170,7 +170,7 @@ class HardDisks(contextlib.ExitStack):
         return self.broadcast("")
 
     def count_since(self, before):
-        return list(map(operator.sub, self.read_counters(), before))
+        return list(map(operator.sub, self.read_counters(), before, strict=True))
 
     def wait_until_quiet(self, seconds=8, timeout=60):
         """Waits until no disk receives a request for `seconds`. Returns False after `timeout`."""

@@ -61,15 +61,14 @@ require_kubernetes() {
 
 # The recipes install their own SDKs.
 require_recipe_tools() {
-    require 'command -v javac && command -v mvn' default-jdk-headless maven
-    require_conda go go-nocgo=1.26
-    require_conda node nodejs=22
+    require_java
+    require_node
+    command -v go >/dev/null || fail "go not found; install Go 1.27 from https://go.dev"
     require_conda restic restic=0.18.1
     export RUN_RECIPES=1
 }
 
 require_minio_java() {
-    require 'command -v javac' default-jdk-headless
     require_jars minio-java
     export MINIO_JAVA_LIBS=$PWD/.tools/minio-java/libs
 }

@@ -1,5 +1,5 @@
 name: Set up
-description: Installs Rust, Python 3.11, Node.js and micromamba. The scripts install everything else.
+description: Installs Rust, Python, Node.js, Go, Java and micromamba. The scripts install everything else.
 runs:
   using: composite
   steps:
@@ -17,10 +17,18 @@ runs:
       run: sudo ln -s /etc/apparmor.d/usr.sbin.slapd /etc/apparmor.d/disable/
     - uses: actions/setup-python@v6
       with:
-        python-version: "3.11"
+        python-version-file: .python-version
     - uses: actions/setup-node@v6
       with:
-        node-version: 20
+        node-version: 26
+    - uses: actions/setup-go@v6
+      with:
+        go-version: "1.27"
+        cache: false
+    - uses: actions/setup-java@v5
+      with:
+        distribution: temurin
+        java-version: 25
     - uses: mamba-org/setup-micromamba@v2
       with:
         init-shell: none

@@ -151,7 +151,7 @@ class Load:
                 return [(key, "read", hashlib.md5(response["Body"].read()).hexdigest())], attempt + retries(response)
             except ClientError as error:
                 return not_found_result(error, key)
-            except (IncompleteReadError, ResponseStreamingError):
+            except IncompleteReadError, ResponseStreamingError:
                 if attempt == self.rereads:
                     raise
 

@@ -17,7 +17,7 @@ def write_until_success(s3, bucket, key, since):
         try:
             s3.put_object(Bucket=bucket, Key=key, Body=key.encode())
             return time.monotonic() - since
-        except (BotoCoreError, ClientError):
+        except BotoCoreError, ClientError:
             if time.monotonic() - since > 10 * TAKEOVER_SECONDS:
                 raise
             time.sleep(0.02)

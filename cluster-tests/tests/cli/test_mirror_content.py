@@ -24,7 +24,7 @@ def test_older_source_of_the_same_size_is_copied_once(server, kinds):
             mc("pipe", f"{path}/k", stdin=data)
         return path
 
-    source, target = map(store, kinds.split(), ("source", "target"), (b"right", b"wrong"))
+    source, target = map(store, kinds.split(), ("source", "target"), (b"right", b"wrong"), strict=True)
     assert mc("diff", source, target) == f"! {source}/k"
     assert mc("diff", "--quick", source, target).startswith("?" if "file" in kinds else ("!", "?"))
     mc("mirror", "--overwrite", source, target)

@@ -90,7 +90,7 @@ def flip(drives, rng, count):
                 byte = file.read(1)[0]
                 file.seek(offset)
                 file.write(bytes([byte ^ 1 << bit]))
-        except (FileNotFoundError, IndexError):
+        except FileNotFoundError, IndexError:
             continue
         applied.append(f"{path}:{offset}.{bit}")
     return applied

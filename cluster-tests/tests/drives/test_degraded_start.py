@@ -47,7 +47,7 @@ def wait_for_full_service(server):
                 and server.metric("sarsen_cluster_state_degraded") == 0
                 and server.metric("minio_cluster_drive_offline_total") == 0
             )
-        except (OSError, http.client.HTTPException, AssertionError):
+        except OSError, http.client.HTTPException, AssertionError:
             return False
 
     wait_until("the node returns to full service", is_recovered, 180)

@@ -73,7 +73,7 @@ class Dataset:
         expected = self.objects[name]
         try:
             status, _, data = self.server.signed_request("GET", f"/{name}")
-        except (ConnectionError, http.client.IncompleteRead):
+        except ConnectionError, http.client.IncompleteRead:
             return False
         if status < 500:
             assert_equal(data if status == 200 else status, 404 if expected is None else expected, name[:20])

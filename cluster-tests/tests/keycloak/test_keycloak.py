@@ -41,7 +41,7 @@ def keycloak(tmp_path_factory):
         assert process.poll() is None, "Keycloak exited"
         try:
             return bool(request_tokens(url, "admin", "master", client_id="admin-cli"))
-        except (requests.RequestException, AssertionError):
+        except requests.RequestException, AssertionError:
             return False
 
     with subprocess.Popen(command, env=os.environ | variables) as process:

@@ -20,7 +20,7 @@ def is_closed(connection):
     """Returns whether the server has closed the connection."""
     try:
         return connection.recv(1) == b""
-    except (ConnectionResetError, BrokenPipeError):
+    except ConnectionResetError, BrokenPipeError:
         return True
 
 
