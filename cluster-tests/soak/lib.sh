@@ -38,11 +38,11 @@ require_next_release() {
 
 require_keycloak() {
     local version=26.7.3 prefix=$PWD/.tools/keycloak
-    require 'command -v java && command -v mvn' default-jre-headless maven
+    require_java
     export KEYCLOAK_ARCHIVE=$prefix/keycloak-quarkus-dist-$version.tar.gz
     if [ -e "$KEYCLOAK_ARCHIVE" ]; then return; fi
     log "installing Keycloak into .tools"
-    mvn --quiet --batch-mode org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy \
+    mvn --quiet --batch-mode org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy \
         -Dartifact="org.keycloak:keycloak-quarkus-dist:$version:tar.gz" -DoutputDirectory="$prefix" ||
         fail "could not download Keycloak with Maven"
 }

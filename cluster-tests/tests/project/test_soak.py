@@ -28,7 +28,8 @@ class Checkout:
         self.path, self.results = path, path / "cluster-tests/soak/results.tsv"
         for directory in "scripts", "cluster-tests/soak":
             shutil.copytree(ROOT / directory, path / directory)
-        shutil.copy(ROOT / ".gitignore", path)
+        for name in ".gitignore", ".python-version":
+            shutil.copy(ROOT / name, path)
         (path / "docs").mkdir()
         shutil.copy(results.PAGE, path / "docs")
         self.results.with_name("suites.toml").write_text("""
