@@ -10,7 +10,10 @@ def openssl(home, command):
 def create_ca(home):
     """Creates the directory `home` with ca.crt, and with own.crt and own.key for 127.0.0.1."""
     home.mkdir()
-    openssl(home, "req -x509 -newkey rsa:2048 -nodes -days 2 -subj /CN=authority -addext keyUsage=critical,keyCertSign -keyout ca.key -out ca.crt")
+    openssl(
+        home,
+        "req -x509 -newkey rsa:2048 -nodes -days 2 -subj /CN=authority -addext keyUsage=critical,keyCertSign -keyout ca.key -out ca.crt",
+    )
     issue_certificate(home, "own", "subjectAltName=IP:127.0.0.1")
     return home / "ca.crt"
 

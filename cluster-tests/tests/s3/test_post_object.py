@@ -67,6 +67,13 @@ def test_forms_are_rejected_unless_their_policy_and_their_signer_allow(server):
     )
 
 
+def test_form_fields_beyond_ascii_are_stored(server):
+    s3, bucket = server.client(signature_version="s3v4"), server.bucket()
+    status, response = post(presigned_form(s3, bucket, "k", {"x-amz-meta-by": "ö"}))
+    assert status == 204, response.data
+    assert s3.head_object(Bucket=bucket, Key="k")["Metadata"] == {"by": "=?UTF-8?B?w7Y=?="}
+
+
 def test_form_upload_stores_the_file_and_applies_success_actions(server):
     s3, bucket = server.client(signature_version="s3v4"), server.bucket()
     tags = "<Tagging><TagSet><Tag><Key>a</Key><Value>b</Value></Tag></TagSet></Tagging>"

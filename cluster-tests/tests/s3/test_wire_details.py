@@ -125,6 +125,15 @@ def test_metadata_beyond_ascii_is_returned_as_encoded_words(server):
         assert mc.records("stat", f"{remote}/copy")[0]["metadata"]["X-Amz-Meta-A"] == value
 
 
+def test_built_in_client_signs_with_a_user_name_beyond_ascii(server):
+    mc, bucket, _ = client_and_bucket(server)
+    admin(server).user_add("zoë", SECRET)
+    admin(server).policy_set("readwrite", user="zoë")
+    mc("alias", "set", "zoe", server.endpoint, "zoë", SECRET)
+    mc("pipe", f"zoe/{bucket}/k", stdin=b"x")
+    assert mc("cat", f"zoe/{bucket}/k") == "x"
+
+
 def test_user_names_beyond_ascii_can_sign(server):
     bucket, root = server.bucket(), admin(server)
     for name in ("büro", "事務所"):

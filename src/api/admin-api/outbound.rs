@@ -44,7 +44,7 @@ pub(crate) async fn send(
 ) -> io::Result<Response<Bytes>> {
     let mut request = request.header(ACCEPT, "application/json");
     if let Some(authorization) = authorization {
-        request = request.header(AUTHORIZATION, authorization);
+        request = request.header(AUTHORIZATION, authorization.into_bytes());
     }
     let request = request.body(body).map_err(io::Error::other)?;
     let client = Client::new(tls.clone(), REQUEST_TIMEOUT)?;

@@ -57,7 +57,7 @@ pub(crate) fn response_with_type(content_type: &'static str, document: Bytes) ->
 pub(crate) fn with_warning(mut response: AdminResponse, warning: Option<&str>) -> AdminResponse {
     if let Some(warning) = warning {
         tracing::warn!(warning, "accepted a setting that has no effect");
-        if let Ok(value) = HeaderValue::from_str(warning) {
+        if let Ok(value) = HeaderValue::from_bytes(warning.as_bytes()) {
             response
                 .headers_mut()
                 .insert(s3_types::WARNING_HEADER, value);

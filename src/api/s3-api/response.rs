@@ -149,9 +149,7 @@ impl S3Response {
 
     /// Sets a header. An invalid value is skipped.
     pub(crate) fn with_header(mut self, name: HeaderName, value: &str) -> Self {
-        if let Ok(value) = HeaderValue::from_str(value) {
-            self.inner.headers_mut().insert(name, value);
-        } else if let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) {
+        if let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) {
             self.inner.headers_mut().insert(name, value);
         }
         self

@@ -119,7 +119,8 @@ pub(crate) struct GlobalArgs {
 fn parse_header(text: &str) -> Result<(HeaderName, HeaderValue), String> {
     let parse = || {
         let (name, value) = text.split_once(':')?;
-        Some((name.trim().parse().ok()?, value.trim().parse().ok()?))
+        let value = HeaderValue::from_bytes(value.trim().as_bytes()).ok()?;
+        Some((name.trim().parse().ok()?, value))
     };
     parse().ok_or_else(|| "expected NAME:VALUE".to_owned())
 }

@@ -525,7 +525,7 @@ fn copy_source_headers(object: &RemoteObject) -> Result<HeaderMap, Error> {
 }
 
 fn header_value(text: &str) -> Result<HeaderValue, Error> {
-    HeaderValue::from_str(text).map_err(|_| Error::InvalidResponse(text.to_owned()))
+    HeaderValue::from_bytes(text.as_bytes()).map_err(|_| Error::InvalidResponse(text.to_owned()))
 }
 
 /// Copies an object on the server with CopyObject.

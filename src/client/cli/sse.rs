@@ -80,7 +80,7 @@ impl SseWriteArgs {
         for text in &self.enc_kms {
             let rule = text
                 .rsplit_once('=')
-                .filter(|(_, name)| HeaderValue::from_str(name).is_ok());
+                .filter(|(_, name)| HeaderValue::from_bytes(name.as_bytes()).is_ok());
             let invalid = || {
                 Error::Usage(format!(
                     "invalid --enc-kms value `{text}`: expected ALIAS/BUCKET/PREFIX=NAME"

@@ -223,10 +223,10 @@ fn parse_attributes(entry: &Element) -> Option<VersionAttributes> {
     let mut headers = HeaderMap::new();
     for field in &entry.child("UserMetadata").ok()??.children {
         let name = HeaderName::try_from(&field.name).ok()?;
-        let value = HeaderValue::from_str(field.raw_text().ok()?).ok()?;
+        let value = HeaderValue::from_bytes(field.raw_text().ok()?.as_bytes()).ok()?;
         headers.try_append(name, value).ok()?;
     }
-    let tags = HeaderValue::from_str(child_text(entry, "UserTags")).ok()?;
+    let tags = HeaderValue::from_bytes(child_text(entry, "UserTags").as_bytes()).ok()?;
     headers.try_insert(TAGGING, tags).ok()?;
     VersionAttributes::from_headers(&headers)
 }

@@ -75,7 +75,8 @@ impl SseRules {
 fn sse_headers(header_prefix: &str, pairs: &[(&str, &str)]) -> HeaderMap {
     let header = |(suffix, value): &(&str, &str)| {
         let name = HeaderName::try_from(format!("{header_prefix}-server-side-encryption{suffix}"));
-        let value = HeaderValue::from_str(value).expect("values are validated during parsing");
+        let value =
+            HeaderValue::from_bytes(value.as_bytes()).expect("values are validated during parsing");
         (name.expect("names are built from constants"), value)
     };
     pairs.iter().map(header).collect()

@@ -211,7 +211,7 @@ impl VersionAttributes {
 /// [`Error::Config`] if `value` is not a valid header value.
 pub fn set_header(headers: &mut HeaderMap, name: &'static str, value: &str) -> Result<(), Error> {
     let invalid = |_| Error::Config(format!("`{value}` is not a valid value of {name}"));
-    let value = HeaderValue::from_str(value).map_err(invalid)?;
+    let value = HeaderValue::from_bytes(value.as_bytes()).map_err(invalid)?;
     headers.insert(HeaderName::from_static(name), value);
     Ok(())
 }
@@ -247,7 +247,7 @@ pub fn decode_metadata(name: &str, value: &HeaderValue) -> HeaderValue {
     // HTTP would drop leading and trailing spaces.
     let decoded = decoded.filter(|text| text.trim() == text);
     decoded
-        .and_then(|text| text.parse().ok())
+        .and_then(|text| HeaderValue::from_bytes(text.as_bytes()).ok())
         .unwrap_or_else(|| value.clone())
 }
 

@@ -160,8 +160,10 @@ impl Form {
                 }
                 _ => continue,
             };
-            let (Ok(name), Ok(value)) = (HeaderName::try_from(name), HeaderValue::try_from(value))
-            else {
+            let (Ok(name), Ok(value)) = (
+                HeaderName::try_from(name),
+                HeaderValue::from_bytes(value.as_bytes()),
+            ) else {
                 return Err(S3Error::invalid_argument(
                     name,
                     "",

@@ -54,7 +54,8 @@ pub(crate) fn empty_response(status: StatusCode) -> ConsoleResponse {
 /// Redirects to a URL, or to the start page if that is not a valid header value.
 pub(crate) fn redirect(location: &str) -> ConsoleResponse {
     let mut response = empty_response(StatusCode::SEE_OTHER);
-    let location = location.parse().unwrap_or(HeaderValue::from_static("./"));
+    let location =
+        HeaderValue::from_bytes(location.as_bytes()).unwrap_or(HeaderValue::from_static("./"));
     response.headers_mut().insert(LOCATION, location);
     response
 }

@@ -109,7 +109,7 @@ fn rule_headers(rules: &[CorsRule], method: &Method, request: &HeaderMap) -> Opt
     ];
     let present = headers.into_iter().filter(|(_, value)| !value.is_empty());
     present
-        .map(|(name, value)| Some((name, value.parse::<HeaderValue>().ok()?)))
+        .map(|(name, value)| Some((name, HeaderValue::from_bytes(value.as_bytes()).ok()?)))
         .collect()
 }
 

@@ -286,7 +286,8 @@ fn keep_headers(mut response: PageResponse, lists: &[HeaderNames]) -> PageRespon
 
 /// Builds a redirect, with the common headers of the S3 response that caused it.
 fn redirect(target: &WebsiteRedirect, cause: &HeaderMap) -> Result<PageResponse, S3Error> {
-    let location = HeaderValue::from_str(&target.location).map_err(|_| ErrorCode::InvalidURI)?;
+    let location =
+        HeaderValue::from_bytes(target.location.as_bytes()).map_err(|_| ErrorCode::InvalidURI)?;
     let mut response = PageResponse::default();
     *response.status_mut() = target.status;
     *response.headers_mut() = select_headers(cause, &[COMMON_HEADERS]);

@@ -68,7 +68,7 @@ fn parse_authorization(values: Values<'_>, url: &Url) -> Result<Option<HeaderVal
             format!("Basic {}", STANDARD.encode(percent_decode(&credentials)))
         }
     };
-    let mut header = HeaderValue::from_str(&header)
+    let mut header = HeaderValue::from_bytes(header.as_bytes())
         .map_err(|_| invalid(keys::AUTH_TOKEN.name, "must not contain control characters"))?;
     header.set_sensitive(true);
     Ok(Some(header))

@@ -188,5 +188,5 @@ impl Signer {
 /// Converts text to a header value. Only a caller's host can be invalid; it becomes empty, and the
 /// server then reports a signature mismatch.
 fn header_value(text: &str) -> HeaderValue {
-    HeaderValue::from_str(text).unwrap_or(HeaderValue::from_static(""))
+    HeaderValue::from_bytes(text.as_bytes()).unwrap_or(HeaderValue::from_static(""))
 }
