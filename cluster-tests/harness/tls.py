@@ -13,9 +13,12 @@ from harness.headers import response_headers
 EXPIRY = "sarsen_certificate_expiry_timestamp_seconds{"
 
 
-def verified_certificate(server, name, **trusted):
+def verified_certificate(server, name, strict=True, **trusted):
     """Returns the certificate that the server presents for `name`, verified by OpenSSL."""
     context = ssl.create_default_context(**trusted)
+    if not strict:
+        # The checks of RFC 5280 reject a version 1 certificate.
+        context.verify_flags &= ~ssl.VERIFY_X509_STRICT
     with (
         socket.create_connection(("127.0.0.1", server.port), 30) as plain,
         context.wrap_socket(plain, server_hostname=name) as secure,

@@ -195,7 +195,7 @@ def test_plain_and_encrypted_openssl_key_formats_are_accepted():
             f"-addext subjectAltName=DNS:{name}.test -out public.crt",
         )
     with server:
-        verified_certificate(server, "old.test", cafile=home / "public.crt")
+        verified_certificate(server, "old.test", strict=False, cafile=home / "public.crt")
         assert_certs_fails("has no subjectAltName", home, "check .")
         for name in keys:
             verified_certificate(server, f"{name}.test", cafile=home / name / "public.crt")
