@@ -115,8 +115,10 @@ function DriveButton({
   isSelected: boolean;
   onClick: () => void;
 }) {
+  // The accessible name must contain the visible text (WCAG 2.2, 2.5.3).
+  const shownState = drive.state === "online" ? undefined : DRIVE_STATES[drive.state].label;
   const { tone, label } = drive.assumedFailed
-    ? { tone: "assumed", label: "Assumed failed" }
+    ? { tone: "assumed", label: shownState ? `${shownState}, assumed failed` : "Assumed failed" }
     : drive.unused && drive.state === "offline"
       ? { tone: "unused", label: "Offline, not in use" }
       : DRIVE_STATES[drive.state];
@@ -133,8 +135,8 @@ function DriveButton({
       onClick={onClick}
     >
       <Icon />
-      {showName && drive.path.split("/").at(-1)}
-      {drive.state !== "online" && <span class="small">{DRIVE_STATES[drive.state].label}</span>}
+      {showName && drive.path.split("/").at(-1)}{" "}
+      {shownState && <span class="small">{shownState}</span>}
     </button>
   );
 }
