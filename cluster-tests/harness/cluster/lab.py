@@ -1,6 +1,7 @@
 """A local cluster of real processes that can be killed, paused, wiped and partitioned."""
 
 import contextlib
+import ctypes
 import functools
 import http.client
 import os
@@ -29,6 +30,15 @@ ROUND_ROBIN_HOSTS = {}
 # The previous first address of each host name. The next lookup returns a different one first.
 LAST_RESOLVED = {}
 resolve = socket.getaddrinfo
+
+
+def open_pidfd(pid):
+    """Replaces `os.pidfd_open`, which conda-forge's Python lacks because it targets older kernels."""
+    sys_pidfd_open = 434
+    descriptor = ctypes.CDLL(None, use_errno=True).syscall(sys_pidfd_open, pid, 0)
+    if descriptor < 0:
+        raise OSError(ctypes.get_errno(), f"could not open process {pid}")
+    return descriptor
 
 
 def resolve_labs(host, *arguments, **kwargs):
@@ -155,7 +165,7 @@ class Node(Endpoint):
         # A process cannot exit while one of its disk calls hangs.
         for disk in self.disks:
             disk.resume()
-        children = [os.pidfd_open(pid) for pid in self.child_pids()] if self.binary != BINARY else []
+        children = [open_pidfd(pid) for pid in self.child_pids()] if self.binary != BINARY else []
         super().kill()
         # An updated server is the child of a supervisor, and exits just after it.
         for child in children:
