@@ -3,6 +3,7 @@
 import hashlib
 import io
 import json
+import os
 import re
 import shlex
 import subprocess
@@ -14,7 +15,9 @@ from harness import ROOT
 def import_image(node, tag, files, config):
     """Imports an image with these files, keyed by their path in it, and their shared libraries."""
     libraries = subprocess.run(["ldd", *files.values()], capture_output=True, text=True).stdout
-    files = files | {path: path for path in re.findall(r"(/\S+) \(0x", libraries)}
+    # The image has no ld.so.cache, so libraries go to a default directory. The loader keeps its path.
+    found = re.findall(r"(=> )?(/\S+) \(0x", libraries)
+    files = files | {f"/usr/lib/{os.path.basename(path)}" if is_named else path: path for is_named, path in found}
     layer = io.BytesIO()
     with tarfile.open(fileobj=layer, mode="w", dereference=True) as archive:
         for path, source in files.items():
