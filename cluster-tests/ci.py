@@ -27,6 +27,7 @@ CORE_SUITES = (
     "iam/",
     "admin/test_openapi.py",
     "admin/test_bulk_jobs.py",
+    "project/test_checks.py",
     "project/test_ci.py",
     "project/test_harness.py",
     "project/test_soak.py",
