@@ -8,7 +8,7 @@ use tonic::Status;
 const NEWEST_HEADER: &str = "x-sarsen-protocol";
 const OLDEST_HEADER: &str = "x-sarsen-protocol-oldest";
 /// The newest supported version.
-const NEWEST_VERSION: u32 = 10;
+const NEWEST_VERSION: u32 = 11;
 /// The oldest supported version. A node of this version must understand every request that is sent
 /// without negotiation.
 const OLDEST_VERSION: u32 = 10;

@@ -11,8 +11,10 @@ pub struct FormatLevel(pub u8);
 impl FormatLevel {
     /// The lowest level that this release can read. Only development builds wrote lower ones.
     pub const BASELINE: Self = Self(9);
+    /// The formats that release 0.2 adds.
+    pub const V10: Self = Self(10);
     /// The highest level that this release can read and write.
-    pub const NEWEST: Self = Self(9);
+    pub const NEWEST: Self = Self(10);
 }
 
 impl Default for FormatLevel {
