@@ -233,7 +233,7 @@ def print_left_out(cases, paths):
     others = f"{len(left_out)} of {len(cases)} other end-to-end tests"
     print(
         f"==> left out: tests/recipes, tests/brokers, tests/java, "
-        f"tests/keycloak, tests/keyservers, tests/kubernetes, and {others}; see {listing}"
+        f"tests/keycloak, tests/keyservers, tests/kubernetes, tests/released, and {others}; see {listing}"
     )
     for file, count in collections.Counter(case.file for case in left_out).items():
         print(f"{count:5} of {totals[file]:3}  {file}{' (changed)' if file in changed else ''}")

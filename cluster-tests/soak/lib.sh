@@ -36,6 +36,20 @@ require_next_release() {
     export NEXT_BINARY=$state/next/sarsen
 }
 
+# Builds the released commit, which needs the Git history. Only its binary is kept.
+require_released_binary() {
+    local commit=5bcafad9
+    local tree=$target/released/tree
+    export RELEASED_BINARY=${RELEASED_BINARY:-$target/released/sarsen-$commit}
+    if [ -e "$RELEASED_BINARY" ]; then return; fi
+    rm -rf "$tree"
+    mkdir -p "$tree"
+    git archive "$commit" | tar --extract --directory "$tree"
+    CARGO_TARGET_DIR=$tree/target CARGO_INCREMENTAL=0 "$tree/scripts/dev" build --locked
+    mv "$tree/target/debug/sarsen" "$RELEASED_BINARY"
+    rm -rf "$tree"
+}
+
 require_keycloak() {
     local version=26.7.3 prefix=$PWD/.tools/keycloak
     require_java
