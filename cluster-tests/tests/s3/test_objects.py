@@ -405,3 +405,25 @@ def test_bulk_delete_skips_objects_with_a_different_etag(server):
         "result of DeleteObjects with the matching ETag",
     )
     assert_error("NoSuchKey", s3.get_object, Bucket=bucket, Key="wrong")
+
+
+@pytest.mark.parametrize("versioning", ["Enabled", None])
+def test_deletion_evaluates_the_etag_size_and_time_of_a_listing(server, versioning):
+    s3, bucket = server.client(), server.bucket()
+    if versioning:
+        s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": versioning})
+    for key in "abcdefgh":
+        s3.put_object(Bucket=bucket, Key=key, Body=b"abc")
+    listed = {
+        it["Key"]: {"Key": it["Key"], "ETag": it["ETag"], "Size": it["Size"], "LastModifiedTime": it["LastModified"]}
+        for it in s3.list_objects_v2(Bucket=bucket)["Contents"]
+    }
+    earlier = listed["a"]["LastModifiedTime"] - timedelta(seconds=1)
+    wrong = [listed["a"] | {"LastModifiedTime": earlier}, listed["b"] | {"Size": 4}, listed["c"] | {"ETag": '"0"'}]
+    right = [listed["d"], listed["e"], {"Key": "f", "Size": 3}, {"Key": "missing", "Size": 3}]
+    errors = s3.delete_objects(Bucket=bucket, Delete={"Objects": wrong + right})["Errors"]
+    assert_equal({it["Key"]: it["Code"] for it in errors}, dict.fromkeys("abc", "PreconditionFailed"))
+
+    assert_error("PreconditionFailed", s3.delete_object, Bucket=bucket, Key="g", IfMatchSize=4)
+    s3.delete_object(Bucket=bucket, Key="h", IfMatchSize=3, IfMatchLastModifiedTime=listed["h"]["LastModifiedTime"])
+    assert_equal([it["Key"] for it in s3.list_objects_v2(Bucket=bucket)["Contents"]], list("abcg"))

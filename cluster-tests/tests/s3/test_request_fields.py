@@ -87,6 +87,8 @@ def zeros(size):
 # Requests, field (`?` marks a query parameter), value, and text that only this field makes appear in
 # the response or in the object's headers.
 HONOURED_FIELDS = [
+    ("DeleteObject", "x-amz-if-match-size", "1", "status 412"),
+    ("DeleteObject", "x-amz-if-match-last-modified-time", PAST, "status 412"),
     *[("PutObject", name, "probe", f"{name}: probe") for name in [*STORED_HEADERS, "x-amz-meta-"]],
     *[("GetObject", f"?response-{name}", "probe", f"{name}: probe") for name in STORED_HEADERS],
     *[("PutObject", f"x-amz-checksum-{name}", zeros(size), "BadDigest") for name, size in DIGEST_SIZES.items()],
@@ -180,8 +182,8 @@ REJECTED_FIELDS = [
     ("DeleteObjects PutObjectTagging DeleteObjectTagging AbortMultipartUpload DeleteBucket", "if-match", '"other"'),
     ("PutObjectTagging PutBucketVersioning", "if-none-match", "*"),
     ("DeleteObject", "x-amz-object-if-match", "x"),
-    ("DeleteObject", "x-amz-if-match-size", "1"),
-    ("DeleteObject", "x-amz-if-match-last-modified-time", PAST),
+    ("PutObject DeleteObjects", "x-amz-if-match-size", "1"),
+    ("PutObject DeleteObjects", "x-amz-if-match-last-modified-time", PAST),
     ("AbortMultipartUpload", "x-amz-if-match-initiated-time", PAST),
     ("DeleteObjects", "x-minio-force-delete", "1"),
     ("DeleteObject", "?x-minio-force-delete", "true"),
@@ -241,8 +243,8 @@ REJECTED_BODIES = [
     ("PutObjectTagging", "<Tagging><New/></Tagging>", "MalformedXML"),
     ("PutObjectAcl", ACL % ("{owner}", "other"), "NotImplemented"),
     ("PutObjectAcl", ACL % ("other", "{owner}"), "NotImplemented"),
-    ("DeleteObjects", DELETE % "<Size>1</Size>", "NotImplemented"),
-    ("DeleteObjects", DELETE % f"<LastModifiedTime>{PAST}</LastModifiedTime>", "NotImplemented"),
+    ("DeleteObjects", DELETE % "<Size>1</Size>", "PreconditionFailed"),
+    ("DeleteObjects", DELETE % f"<LastModifiedTime>{PAST}</LastModifiedTime>", "PreconditionFailed"),
     ("DeleteObjects", DELETE % "<ETag>other</ETag>", "PreconditionFailed"),
     ("DeleteObjects", DELETE % "<New/>", "MalformedXML"),
     ("CompleteMultipartUpload", PART % "<ChecksumNew>AA==</ChecksumNew>", "NotImplemented"),

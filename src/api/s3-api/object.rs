@@ -81,6 +81,19 @@ pub(crate) fn preconditions(
     object_ref: ObjectRef<'_>,
     conditions: &WriteConditions,
 ) -> Result<Preconditions, S3Error> {
+    if conditions.if_size.is_some() || conditions.if_last_modified.is_some() {
+        if conditions.if_none_match.is_some() || conditions.if_modified_at.is_some() {
+            return Err(S3Error::not_implemented(
+                "x-amz-if-match-* together with If-None-Match or x-sarsen-if-modified-at",
+            ));
+        }
+        let etags = conditions.if_match.as_ref().unwrap_or(&EtagMatch::Any);
+        return Ok(Preconditions::IfObjectMatches(store::ObjectMatch {
+            etags: stored_etags(handler, object_ref, etags),
+            size: conditions.if_size,
+            modified_secs: conditions.if_last_modified.map(|time| time.as_secs()),
+        }));
+    }
     match (&conditions.if_match, &conditions.if_none_match) {
         (None, None) => Ok(conditions
             .if_modified_at
@@ -768,6 +781,30 @@ async fn delete_one(
     handler.delete_within_quota(&bucket, key, delete).await
 }
 
+/// Deletes an object or version that meets the conditions of a client.
+async fn delete_if(
+    handler: &S3Handler,
+    req: &S3Request,
+    bucket: &BucketName,
+    key: &ObjectKey,
+    version: Option<VersionId>,
+    conditions: &WriteConditions,
+) -> Result<store::DeleteOutput, S3Error> {
+    let object_ref = ObjectRef::new(req.bucket(bucket)?.id(), key);
+    let required = preconditions(handler, object_ref, conditions)?;
+    // Unlike `If-Match`, a size or time alone does not require the object to exist.
+    let may_be_absent = version.is_none() && conditions.if_match.is_none();
+    match delete_one(handler, req, bucket, key, version, required).await {
+        Err(error) if error.code == ErrorCode::NoSuchKey && may_be_absent => {
+            Ok(store::DeleteOutput {
+                version: None,
+                marker: false,
+            })
+        }
+        deleted => deleted,
+    }
+}
+
 pub(crate) async fn delete(
     handler: &S3Handler,
     op: &DeleteObject,
@@ -776,9 +813,15 @@ pub(crate) async fn delete(
     if let Some(foreign) = req.foreign.as_deref() {
         return Box::pin(foreign::delete(handler, op, req, foreign)).await;
     }
-    let object_ref = ObjectRef::new(req.bucket(&op.bucket)?.id(), &op.key);
-    let conditions = preconditions(handler, object_ref, &op.conditions)?;
-    let deleted = delete_one(handler, req, &op.bucket, &op.key, op.version, conditions).await?;
+    let deleted = delete_if(
+        handler,
+        req,
+        &op.bucket,
+        &op.key,
+        op.version,
+        &op.conditions,
+    )
+    .await?;
     Ok(delete_response(deleted))
 }
 
@@ -859,20 +902,13 @@ async fn delete_entry(
     req.ctx.yield_if_busy().await;
     req.authorize(handler, action, version).await?;
     charge()?;
-    let object_ref = ObjectRef::new(req.bucket(bucket)?.id(), &object.key);
-    let conditions = object
-        .if_match
-        .as_ref()
-        .map_or(Preconditions::Unconditional, |etags| {
-            Preconditions::IfMatch(stored_etags(handler, object_ref, etags))
-        });
-    let deleted = delete_one(
+    let deleted = delete_if(
         handler,
         req,
         bucket,
         &object.key,
         object.version,
-        conditions,
+        &object.conditions,
     )
     .await?;
     Ok(match (deleted.marker, object.version, deleted.version) {

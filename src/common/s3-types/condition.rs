@@ -11,6 +11,10 @@ use crate::time::{parse_http_date, parse_http_date_saturating, parse_iso8601};
 pub const IF_MODIFIED_AT: &str = "x-sarsen-if-modified-at";
 /// The header of [`WriteConditions::if_versioned`], with any value.
 pub const IF_VERSIONED: &str = "x-sarsen-if-versioned";
+/// The header of [`WriteConditions::if_size`].
+pub(crate) const IF_MATCH_SIZE: &str = "x-amz-if-match-size";
+/// The header of [`WriteConditions::if_last_modified`].
+pub(crate) const IF_MATCH_TIME: &str = "x-amz-if-match-last-modified-time";
 
 /// A list of unquoted ETags, or `*`. Weak ETags compare like strong ones, since S3 issues only
 /// strong ones.
@@ -182,6 +186,23 @@ pub struct WriteConditions {
     pub if_modified_at: Option<Timestamp>,
     /// An extension: versioning must be enabled for the key, so that no version is replaced.
     pub if_versioned: bool,
+    /// Only for deletions: the size that the object must have, if it exists.
+    pub if_size: Option<u64>,
+    /// Only for deletions: its modification time, which is compared in whole seconds.
+    pub if_last_modified: Option<Timestamp>,
+}
+
+/// Parses the value of the field `name` for [`WriteConditions::if_size`].
+pub(crate) fn parse_size_condition(name: &str, text: &str) -> Result<u64, S3Error> {
+    let invalid = || S3Error::invalid_argument(name, text, "The size must be a number of bytes.");
+    text.parse().map_err(|_| invalid())
+}
+
+/// Parses the value of the field `name` for [`WriteConditions::if_last_modified`].
+pub(crate) fn parse_time_condition(name: &str, text: &str) -> Result<Timestamp, S3Error> {
+    let message = "The time must be an HTTP date or an ISO 8601 time.";
+    let time = parse_http_date(text).or_else(|| parse_iso8601(text));
+    time.ok_or_else(|| S3Error::invalid_argument(name, text, message))
 }
 
 impl WriteConditions {
@@ -198,6 +219,12 @@ impl WriteConditions {
                 .map(parse_time)
                 .transpose()?,
             if_versioned: headers.contains_key(IF_VERSIONED),
+            if_size: header_text(headers, IF_MATCH_SIZE)?
+                .map(|text| parse_size_condition(IF_MATCH_SIZE, &text))
+                .transpose()?,
+            if_last_modified: header_text(headers, IF_MATCH_TIME)?
+                .map(|text| parse_time_condition(IF_MATCH_TIME, &text))
+                .transpose()?,
         })
     }
 

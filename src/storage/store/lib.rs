@@ -110,7 +110,7 @@ pub use protocol::heal::{
     DamageKind, DamagedVersion, HealDepth, KeyHealReport, Resolution, VerifiedDrive,
 };
 pub use protocol::parity::ParityLimits;
-pub use protocol::preconditions::{EtagPattern, Preconditions};
+pub use protocol::preconditions::{EtagPattern, ObjectMatch, Preconditions};
 pub use protocol::queue::{
     BacklogLimit, Change, ChangeKind, ChangeOrigin, CurrentVersion, DeliveryLimits,
     DeliveryOutcome, EventContext, ListedQueueEntry, NewEntry, PayloadSummary, QueueAction,

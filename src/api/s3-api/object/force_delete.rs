@@ -8,7 +8,7 @@ use auth::{Action, Resource};
 use cluster_state::Versioning;
 use futures_util::{StreamExt, stream};
 use http::StatusCode;
-use s3_types::{DeleteObject, ErrorCode, ObjectToDelete, S3Error};
+use s3_types::{DeleteObject, ErrorCode, ObjectToDelete, S3Error, WriteConditions};
 use store::{ListRequest, ListedVersion, VersionsRequest};
 use types::{BucketName, ObjectKey, VersionId};
 
@@ -176,7 +176,7 @@ async fn remove_page(
             let object = ObjectToDelete {
                 key: key.clone(),
                 version: is_versioned.then_some(version),
-                if_match: None,
+                conditions: WriteConditions::default(),
             };
             delete_entry(handler, req, bucket, object, || req.charge_bucket(bucket)).await?;
         }

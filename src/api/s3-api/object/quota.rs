@@ -131,7 +131,9 @@ impl S3Handler {
             Preconditions::Unconditional => {
                 delete.preconditions = Preconditions::IfMatch(EtagPattern::Any)
             }
-            Preconditions::IfMatch(_) | Preconditions::IfModifiedAt(_) => {}
+            Preconditions::IfMatch(_)
+            | Preconditions::IfModifiedAt(_)
+            | Preconditions::IfObjectMatches(_) => {}
             Preconditions::Foreign(marker)
                 if self.is_exempt_marker(bucket, key, marker).await? => {}
             _ => return Err(exceeded),

@@ -5,7 +5,7 @@
 use http::HeaderMap;
 
 use crate::checksum::ChecksumAlgorithm;
-use crate::condition::{IF_MODIFIED_AT, IF_VERSIONED};
+use crate::condition::{IF_MATCH_SIZE, IF_MATCH_TIME, IF_MODIFIED_AT, IF_VERSIONED};
 use crate::error::S3Error;
 use crate::header_value::{length_header, non_empty_header};
 use crate::object_lock::{BUCKET_LOCK_ENABLED, LOCK_HEADERS};
@@ -24,8 +24,6 @@ pub enum Feature {
     Acl,
     /// `x-amz-write-offset-bytes`.
     Append,
-    /// Conditions of directory buckets on a delete, which must not be ignored.
-    DeleteCondition,
     /// A checksum algorithm that this server cannot verify.
     Checksum,
     /// A write to an unknown subresource, which S3 may have added later.
@@ -47,7 +45,6 @@ impl Feature {
             Self::Parameter(name) => return field("query parameter", &name),
             Self::Acl => "An ACL other than private and public-read",
             Self::Append => "Appending to an object",
-            Self::DeleteCondition => "A condition on time or size of a deletion",
             Self::Checksum => "The requested checksum algorithm",
             Self::SubResource => "The requested sub-resource",
         })
@@ -79,6 +76,7 @@ impl Feature {
             let is_unsupported = match name.as_str() {
                 name if is_foreign && FOREIGN_HEADERS.contains(&name) => false,
                 "if-match" | "if-none-match" | IF_MODIFIED_AT | IF_VERSIONED if is_foreign => true,
+                IF_MATCH_SIZE | IF_MATCH_TIME => is_foreign || !matches!(op, Op::DeleteObject(_)),
                 name if is_foreign && name.contains("-encryption-customer-") => true,
                 name => !value.is_empty() && is_unsupported_header(head, op, name, &value),
             };
@@ -104,9 +102,7 @@ impl Feature {
         match name {
             _ if name.starts_with("grant-") => Some(Self::Acl),
             "write-offset-bytes" => Some(Self::Append),
-            "if-match-initiated-time" | "if-match-last-modified-time" | "if-match-size" => {
-                Some(Self::DeleteCondition)
-            }
+            "if-match-initiated-time" => Some(Self::Header(format!("x-amz-{name}"))),
             "checksum-algorithm" | "checksum-mode" | "checksum-type" => None,
             _ if name.starts_with("checksum-") => Some(Self::Checksum),
             _ => None,

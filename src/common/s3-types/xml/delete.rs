@@ -2,7 +2,7 @@
 
 use types::{ObjectKey, VersionId};
 
-use crate::condition::EtagMatch;
+use crate::condition::{EtagMatch, WriteConditions, parse_size_condition, parse_time_condition};
 use crate::error::{ErrorCode, S3Error};
 use crate::query::parse_version;
 use crate::target::object_key;
@@ -43,8 +43,8 @@ pub struct ObjectToDelete {
     pub key: ObjectKey,
     /// The version to delete; `None` for the current one.
     pub version: Option<VersionId>,
-    /// The ETag that the current version must have.
-    pub if_match: Option<EtagMatch>,
+    /// The ETag, size and modification time that the version must have.
+    pub conditions: WriteConditions,
 }
 
 /// Parses the body of `DeleteObjects`.
@@ -81,23 +81,26 @@ fn parse_entry(element: &Element) -> Result<DeleteEntry, S3Error> {
     let key = element.required_child("Key")?.raw_text()?;
     let version = text("VersionId")?.filter(|version| !version.is_empty());
     let etag = text("ETag")?;
-    // These conditions are for directory buckets. Ignoring one could delete an object that the
-    // client meant to keep.
-    let unsupported = text("LastModifiedTime")?.is_some() || text("Size")?.is_some();
-    let object = if unsupported {
-        let feature = "A condition on time or size of a deletion";
-        Err(S3Error::not_implemented(feature))
-    } else {
-        object_key(key).and_then(|key| {
-            Ok(ObjectToDelete {
-                key,
-                version: version.map(parse_version).transpose()?,
+    let size = text("Size")?;
+    let time = text("LastModifiedTime")?;
+    let object = object_key(key).and_then(|key| {
+        Ok(ObjectToDelete {
+            key,
+            version: version.map(parse_version).transpose()?,
+            conditions: WriteConditions {
                 if_match: etag
                     .map(|etag| EtagMatch::parse("ETag", etag))
                     .transpose()?,
-            })
+                if_size: size
+                    .map(|size| parse_size_condition("Size", size))
+                    .transpose()?,
+                if_last_modified: time
+                    .map(|time| parse_time_condition("LastModifiedTime", time))
+                    .transpose()?,
+                ..WriteConditions::default()
+            },
         })
-    };
+    });
     Ok(DeleteEntry {
         key: truncate_echo(key, ObjectKey::LEN_MAX).into_owned(),
         version: version.map(|version| truncate_echo(version, VERSION_ECHO_MAX).into_owned()),
@@ -183,7 +186,7 @@ mod tests {
         let delete = parse(&format!(
             "<Quiet>true</Quiet><Object><Key>{long}</Key></Object>\
              <Object><Key>a</Key><VersionId>x</VersionId></Object>\
-             <Object><Key>b</Key><Size>1</Size></Object>\
+             <Object><Key>b</Key><Size>-1</Size></Object>\
              <Object><Key>../ c</Key><VersionId>null</VersionId><ETag>\"aa\"</ETag></Object>"
         ))
         .unwrap();
@@ -196,7 +199,7 @@ mod tests {
         let expected = [
             Some(ErrorCode::KeyTooLongError),
             Some(ErrorCode::InvalidArgument),
-            Some(ErrorCode::NotImplemented),
+            Some(ErrorCode::InvalidArgument),
             None,
         ];
         assert_eq!(codes, expected);
@@ -205,7 +208,7 @@ mod tests {
             (last.key.as_str(), last.version),
             ("../ c", Some(VersionId::Null))
         );
-        assert!(last.if_match.unwrap().matches("aa"));
+        assert!(last.conditions.if_match.unwrap().matches("aa"));
     }
 
     #[test]

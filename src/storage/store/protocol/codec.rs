@@ -13,7 +13,7 @@ use crate::protocol::heal::{
 };
 use crate::protocol::messages::{ExpiryWindow, ForwardedRequest, ForwardedResponse, KeyOp};
 use crate::protocol::parity::ParityLimits;
-use crate::protocol::preconditions::{EtagPattern, Preconditions};
+use crate::protocol::preconditions::{EtagPattern, ObjectMatch, Preconditions};
 use crate::protocol::queue::{
     ChangeOrigin, EventContext, ListedQueueEntry, QueueAction, QueueReport, QueueSelection,
     TargetId, TargetStats,
@@ -87,10 +87,12 @@ convert_oneof!(Preconditions => pb::Preconditions, pb::preconditions::Kind {
     IfMatch(pattern) => IfMatch(pattern),
     IfNoneMatch(pattern) => IfNoneMatch(pattern),
     IfModifiedAt(time) => IfModifiedAt(time),
+    IfObjectMatches(expected) => IfObjectMatches(expected),
     Foreign(version) => Foreign(version),
     ForeignRemoval(removal) => ForeignRemoval(removal),
 });
 convert_struct!(ForeignVersion => pb::ForeignVersion { id, origin, modified, etag, replaces_later });
+convert_struct!(ObjectMatch => pb::ObjectMatch { etags, size, modified_secs });
 convert_struct!(ForeignRemoval => pb::ForeignRemoval { origin, modified });
 convert_struct!(ForeignMetadata => pb::ForeignMetadata {
     origin, modified, values, bypass_governance,

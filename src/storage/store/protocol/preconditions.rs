@@ -26,6 +26,27 @@ impl EtagPattern {
     }
 }
 
+/// The properties of an object as a listing shows them. `None` matches any value.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct ObjectMatch {
+    /// Its ETag.
+    pub etags: EtagPattern,
+    /// Its size in bytes.
+    pub size: Option<u64>,
+    /// Its modification time in Unix seconds, the precision of an HTTP date.
+    pub modified_secs: Option<u64>,
+}
+
+impl ObjectMatch {
+    fn matches(&self, header: &RecordHeader) -> bool {
+        self.etags.matches(header)
+            && self.size.is_none_or(|size| size == header.size)
+            && self
+                .modified_secs
+                .is_none_or(|secs| secs == header.modified.as_secs())
+    }
+}
+
 /// The condition under which a change proceeds: on the current version (RFC 9110, section 13; S3
 /// conditional writes), or on the version that a change from another deployment names.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,6 +60,8 @@ pub enum Preconditions {
     /// The object exists and has this modification time. Unlike an ETag, that changes when the same
     /// data is written again.
     IfModifiedAt(Timestamp),
+    /// The object exists and has these properties.
+    IfObjectMatches(ObjectMatch),
     /// This version does not exist yet. The new object or delete marker takes its identity.
     Foreign(ForeignVersion),
     /// The version to delete is the one that another deployment has removed.
@@ -54,7 +77,8 @@ impl Preconditions {
             Self::Unconditional
             | Self::IfMatch(_)
             | Self::IfNoneMatch(_)
-            | Self::IfModifiedAt(_) => None,
+            | Self::IfModifiedAt(_)
+            | Self::IfObjectMatches(_) => None,
         }
     }
 
@@ -62,7 +86,10 @@ impl Preconditions {
     pub(crate) fn tests_current_version(&self) -> bool {
         matches!(
             self,
-            Self::IfMatch(_) | Self::IfNoneMatch(_) | Self::IfModifiedAt(_)
+            Self::IfMatch(_)
+                | Self::IfNoneMatch(_)
+                | Self::IfModifiedAt(_)
+                | Self::IfObjectMatches(_)
         )
     }
 
@@ -70,17 +97,18 @@ impl Preconditions {
     ///
     /// # Errors
     ///
-    /// - [`Error::NoSuchKey`] for `If-Match` if the object does not exist.
+    /// - [`Error::NoSuchKey`] for `If-Match` and [`ObjectMatch`] if the object does not exist.
     /// - [`Error::PreconditionFailed`] if the condition fails otherwise.
     pub fn check(&self, current: Option<&RecordHeader>) -> Result<(), Error> {
         let current = current.filter(|header| header.kind == RecordKind::Object);
         match (self, current) {
             (Self::Unconditional | Self::Foreign(_) | Self::ForeignRemoval(_), _)
             | (Self::IfNoneMatch(_), None) => Ok(()),
-            (Self::IfMatch(_), None) => Err(Error::NoSuchKey),
+            (Self::IfMatch(_) | Self::IfObjectMatches(_), None) => Err(Error::NoSuchKey),
             (Self::IfMatch(etags), Some(header)) if etags.matches(header) => Ok(()),
             (Self::IfNoneMatch(etags), Some(header)) if !etags.matches(header) => Ok(()),
             (Self::IfModifiedAt(time), Some(header)) if header.modified == *time => Ok(()),
+            (Self::IfObjectMatches(expected), Some(header)) if expected.matches(header) => Ok(()),
             _ => Err(Error::PreconditionFailed),
         }
     }

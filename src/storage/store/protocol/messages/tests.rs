@@ -62,6 +62,15 @@ fn arb_preconditions() -> impl Strategy<Value = Preconditions> {
             }
         )),
         tags.clone().prop_map(Preconditions::IfMatch),
+        (tags.clone(), any::<Option<u64>>(), any::<Option<u64>>()).prop_map(
+            |(etags, size, modified_secs)| {
+                Preconditions::IfObjectMatches(crate::ObjectMatch {
+                    etags,
+                    size,
+                    modified_secs,
+                })
+            }
+        ),
         tags.prop_map(Preconditions::IfNoneMatch),
         any::<u32>()
             .prop_map(|ms| Preconditions::IfModifiedAt(types::Timestamp::from_millis(ms.into()))),
