@@ -1,8 +1,12 @@
 """MinIO's flags and settings."""
 
-from harness import SECRET, Server, assert_error
+import json
+
+import pytest
+
+from harness import PASSWORD, SECRET, Server, assert_error
 from harness.cli import ALIAS, client
-from harness.iam import admin, assert_admin_error, new_user
+from harness.iam import admin, assert_admin_error, new_user, policy, statement
 
 
 def test_ftp_flags_only_warn():
@@ -48,3 +52,28 @@ def test_cors_and_root_access_settings_apply_and_survive_a_restart():
         code, _, stderr = client(server).run("admin", "config", "set", ALIAS, "storage_class", "optimize=capacity")
         assert code == 0 and "optimize" in stderr and "no effect" in stderr, stderr
         assert_admin_error("XMinioConfigError", other.config_set, "storage_class", {"optimize": "speed"})
+
+
+def test_request_for_weak_ciphers_is_reported_as_ignored():
+    with Server(drives=1, variables={"MINIO_API_SECURE_CIPHERS": "off"}) as server:
+        assert "MINIO_API_SECURE_CIPHERS is ignored" in server.log.read_text()
+
+
+@pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
+def test_files_from_windows_editors_are_read(tmp_path, encoding):
+    def save(name, text):
+        (tmp_path / name).write_text(text, encoding)
+        return str(tmp_path / name)
+
+    variables = {
+        "SARSEN_ROOT_PASSWORD": "",
+        "MINIO_ROOT_PASSWORD_FILE": save("password", f"{PASSWORD}\r\n"),
+        "MINIO_CONFIG_ENV_FILE": save("variables", "MINIO_API_SECURE_CIPHERS=on\r\n"),
+    }
+    with Server(drives=1, variables=variables) as server:
+        bucket, mc = server.bucket(), client(server)
+        document = json.dumps(policy(statement("Allow", "s3:GetObject", "*")))
+        mc("admin", "policy", "create", ALIAS, "saved", save("policy", document))
+        rules = json.dumps({"Rules": [{"ID": "saved", "Status": "Enabled", "Expiration": {"Days": 9}}]})
+        mc("ilm", "import", f"{ALIAS}/{bucket}", stdin=rules.encode(encoding))
+        assert server.client().get_bucket_lifecycle_configuration(Bucket=bucket)["Rules"][0]["ID"] == "saved"

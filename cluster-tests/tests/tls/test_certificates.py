@@ -10,13 +10,14 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack
 
+import pytest
 import urllib3
 from minio import Minio
 from minio.credentials import CertificateIdentityProvider
 
 from harness import BINARY, CLOCK_ENV, KIB, PASSWORD, USER, assert_equal, body, sha256, wait_until
 from harness.advisor import wait_for_findings
-from harness.certificates import openssl
+from harness.certificates import create_ca, issue_certificate, openssl
 from harness.cli import Client
 from harness.tls import EXPIRY, TlsServer, expiry, verified_certificate
 
@@ -205,3 +206,24 @@ def test_plain_and_encrypted_openssl_key_formats_are_accepted():
             assert_certs_fails("the password is wrong", home, f"check {name}", SARSEN_CERT_PASSWD="barley")
         openssl(home, "pkey -in rsa.key -camellia256 -passout pass:sesame -out pkcs8-aes/private.key")
         assert_certs_fails("cipher is not supported", home, "check pkcs8-aes", SARSEN_CERT_PASSWD="sesame")
+
+
+@pytest.mark.parametrize("mark", ["", "\ufeff"])
+def test_chain_is_served_whole_without_a_line_break_between_its_certificates(mark):
+    server = TlsServer(drives=1)
+    home = server.home / "chain"
+    root = create_ca(home)
+    issue_certificate(home, "issuer", "basicConstraints=critical,CA:true\nkeyUsage=critical,keyCertSign")
+    root = root.rename(home / "root.crt")
+    for suffix in "crt", "key":
+        (home / f"issuer.{suffix}").rename(home / f"ca.{suffix}")
+    issue_certificate(home, "leaf", "subjectAltName=DNS:s3.test")
+    (home / "public.crt").write_text(
+        "".join(mark + (home / name).read_text().strip() for name in ("leaf.crt", "ca.crt"))
+    )
+    (home / "private.key").write_text(mark + (home / "leaf.key").read_text())
+    server.flags = ["--certs-dir", home]
+    with server:
+        assert verified_certificate(server, "s3.test", strict=False, cafile=root)["subjectAltName"] == (
+            ("DNS", "s3.test"),
+        )

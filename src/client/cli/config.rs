@@ -1,7 +1,7 @@
 //! Server aliases, loaded from `mc`'s `config.json` (version 10) and from the environment.
 
 use std::collections::BTreeMap;
-use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::fs::{DirBuilder, File, OpenOptions};
 use std::io::{ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
@@ -103,8 +103,8 @@ impl Config {
         env_vars: &BTreeMap<String, String>,
     ) -> Result<Self, Error> {
         let path = directory.join("config.json");
-        let file = match fs::read(&path) {
-            Ok(text) => parse(&path, &text)?,
+        let file = match support::read_text_file(&path) {
+            Ok(text) => parse(&path, text.as_bytes())?,
             Err(error) if error.kind() == ErrorKind::NotFound => ConfigFile {
                 version: VERSION.to_owned(),
                 aliases: BTreeMap::new(),
@@ -230,6 +230,8 @@ pub(crate) fn is_valid_alias(name: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use tempfile::{TempDir, tempdir};
 
     use super::*;

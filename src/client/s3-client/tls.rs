@@ -64,8 +64,8 @@ fn load_certs(ca_dir: &Path) -> Result<Vec<CertificateDer<'static>>, Error> {
     let mut user_certs = Vec::new();
     for entry in fs::read_dir(ca_dir).into_iter().flatten() {
         let path = entry.map_err(|error| unreadable(ca_dir, &error))?.path();
-        let certificates = CertificateDer::pem_file_iter(&path);
-        let certificates = certificates.and_then(Iterator::collect::<Result<Vec<_>, _>>);
+        let pem = support::read_pem_file(&path).map_err(|error| unreadable(&path, &error))?;
+        let certificates: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
         user_certs.extend(certificates.map_err(|error| unreadable(&path, &error))?);
     }
     Ok(user_certs)

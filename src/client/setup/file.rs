@@ -100,11 +100,14 @@ impl Setup {
 }
 
 fn read_file(path: &Path) -> io::Result<String> {
-    let text = io::read_to_string(File::open(path)?.take(FILE_LEN_MAX + 1))?;
-    if text.len() as u64 > FILE_LEN_MAX {
+    let mut bytes = Vec::new();
+    File::open(path)?
+        .take(FILE_LEN_MAX + 1)
+        .read_to_end(&mut bytes)?;
+    if bytes.len() as u64 > FILE_LEN_MAX {
         return Err(io::ErrorKind::FileTooLarge.into());
     }
-    Ok(text)
+    support::decode_text(bytes)
 }
 
 /// Reads the values of `{file: PATH}` and `{env: NAME}`.

@@ -4,8 +4,10 @@ mod atomic_file;
 mod backoff;
 mod log_limit;
 mod rate_limit;
+mod text_file;
 
 pub use atomic_file::{AtomicFile, sync_parent, write_atomic};
 pub use backoff::Backoff;
 pub use log_limit::LogLimiter;
 pub use rate_limit::{RateLimiter, TokenBucket};
+pub use text_file::{decode_text, read_pem_file, read_text, read_text_file};

@@ -2,8 +2,6 @@
 
 mod vendor_vars;
 
-use std::fs;
-
 use auth::{AccessKey, SecretKey};
 use kms::{
     AwsConfig, AwsCredentials, AwsLogin, AzureLogin, ClientCertificate, GcpLogin, ServerConfig,
@@ -229,7 +227,7 @@ fn gcp(vars: &VendorVars) -> Result<Vec<ServerConfig>, Error> {
     let login = match file.or(vars.sdk_variable("GOOGLE_APPLICATION_CREDENTIALS")) {
         // The value is not echoed, because it may be the key itself instead of a path.
         Some(file) => {
-            let text = fs::read_to_string(&file.value);
+            let text = support::read_text_file(&file.value);
             let text = text.map_err(|error| file.error(format!("cannot read it: {error}")))?;
             let invalid = || file.error("not the JSON key of a service account");
             GcpLogin::ServiceAccount(ServiceAccount::parse(text).ok_or_else(invalid)?)

@@ -252,7 +252,7 @@ impl Variables {
         } else {
             path.to_owned()
         };
-        match std::fs::read_to_string(&path) {
+        match support::read_text_file(&path) {
             Ok(text) => Ok(Some(text)),
             Err(error) if bare && error.kind() == std::io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(setting.error(format!("cannot read {}: {error}", path.display()))),
@@ -272,6 +272,14 @@ impl Variables {
                 continue;
             };
             match classify(rest, value) {
+                Support::Ignored
+                    if rest == "API_SECURE_CIPHERS" && types::parse_bool(value) == Some(false) =>
+                {
+                    warnings.push(format!(
+                        "{name} is ignored: TLS 1.2 is offered only with ECDHE and AES-GCM or \
+                         ChaCha20. For clients without these, use an ECDSA certificate or a proxy"
+                    ));
+                }
                 Support::Supported | Support::Ignored => {}
                 Support::Warned => {
                     warnings.push(format!("{name} is ignored: not implemented yet"));

@@ -33,12 +33,13 @@ impl SettingFile {
         invalid(self.key, format!("cannot use {path}: {problem}"))
     }
 
+    /// Reads a PEM file, or NATS credentials, which have the same structure.
     pub(crate) fn read(&self) -> Result<Vec<u8>, SettingError> {
         let metadata = fs::metadata(&self.path).map_err(|error| self.error(error))?;
         if !metadata.is_file() || metadata.len() > FILE_LEN_MAX {
             return Err(self.error("not a regular file of at most 1 MiB"));
         }
-        fs::read(&self.path).map_err(|error| self.error(error))
+        support::read_pem_file(&self.path).map_err(|error| self.error(error))
     }
 
     fn read_certificates(&self) -> Result<Vec<CertificateDer<'static>>, SettingError> {

@@ -1,7 +1,6 @@
 //! `alias`: manages server aliases.
 
-use std::fs;
-use std::io::{Read, stdin};
+use std::io::stdin;
 
 use clap::Subcommand;
 use clap::builder::PossibleValue;
@@ -114,11 +113,8 @@ impl AliasCommand {
             }
             Self::Import { alias, file } => {
                 let text = match file.as_deref() {
-                    None | Some("-") => {
-                        let mut text = String::new();
-                        stdin().read_to_string(&mut text).map(|_| text)
-                    }
-                    Some(path) => fs::read_to_string(path),
+                    None | Some("-") => support::read_text(stdin()),
+                    Some(path) => support::read_text_file(path),
                 };
                 let name = file.unwrap_or_else(|| "-".to_owned());
                 let text = text.map_err(Error::file(name.as_ref()))?;

@@ -1,6 +1,5 @@
 //! `anonymous`: manages unauthenticated access through bucket policies.
 
-use std::fs;
 use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
@@ -144,7 +143,7 @@ impl AnonymousCommand {
                 report("set", name, format!("set to `{name}`"))
             }
             Self::SetJson { file, .. } => {
-                let text = fs::read_to_string(file).map_err(Error::file(file))?;
+                let text = support::read_text_file(file).map_err(Error::file(file))?;
                 let policy = serde_json::from_str(&text).map_err(|error| {
                     Error::Usage(format!(
                         "`{}` is not a valid policy: {error}",

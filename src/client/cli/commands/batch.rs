@@ -93,9 +93,9 @@ impl BatchCommand {
         match self {
             Self::Generate { .. } => output.print_line(KEYROTATE_TEMPLATE),
             Self::Start { file, .. } => {
-                let definition = std::fs::read(&file).map_err(Error::file(&file))?;
+                let definition = support::read_text_file(&file).map_err(Error::file(&file))?;
                 let (job, json) = request(Method::POST, "start-job")
-                    .raw_body(definition)
+                    .raw_body(definition.into_bytes())
                     .read_document()
                     .await?;
                 output.print(json!({ "result": json }), line(&job))

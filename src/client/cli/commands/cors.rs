@@ -1,7 +1,6 @@
 //! `cors`: manages a bucket's CORS rules.
 
-use std::fs;
-use std::io::{read_to_string, stdin};
+use std::io::stdin;
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
@@ -76,9 +75,9 @@ impl CorsCommand {
 /// Reads a file, or standard input for `-`.
 pub(super) fn read_document(file: &Path) -> Result<String, Error> {
     if file.as_os_str() == "-" {
-        read_to_string(stdin()).map_err(Error::Input)
+        support::read_text(stdin()).map_err(Error::Input)
     } else {
-        fs::read_to_string(file).map_err(Error::file(file))
+        support::read_text_file(file).map_err(Error::file(file))
     }
 }
 

@@ -5,7 +5,7 @@ mod dry_run;
 mod flags;
 mod table;
 
-use std::io::{read_to_string, stdin};
+use std::io::stdin;
 
 use clap::{Args, Subcommand};
 use http::Method;
@@ -240,7 +240,7 @@ async fn import(target: &Target, session: &Session) -> Result<(), Error> {
         let message = "imported rules apply to the whole bucket; remove the prefix from the path";
         return Err(Error::Usage(message.to_owned()));
     }
-    let text = read_to_string(stdin()).map_err(Error::Input)?;
+    let text = support::read_text(stdin()).map_err(Error::Input)?;
     let rules = &document::parse_rules(&text)?;
     if target.dry_run {
         return dry_run::run(session, path, rules).await;

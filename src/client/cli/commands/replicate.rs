@@ -5,7 +5,7 @@ mod flags;
 mod status;
 mod verify;
 
-use std::io::{read_to_string, stdin};
+use std::io::stdin;
 use std::sync::Arc;
 
 use admin_types::replication::BucketTarget;
@@ -221,7 +221,8 @@ impl ReplicateCommand {
                 session.output.print(record, config)
             }
             Self::Import { path } => {
-                let rules = document::parse_rules(&read_to_string(stdin()).map_err(Error::Input)?)?;
+                let rules =
+                    document::parse_rules(&support::read_text(stdin()).map_err(Error::Input)?)?;
                 Source::resolve(session, &path)?.save_rules(&rules).await?;
                 let line = format!("Replication configuration successfully set on `{path}`.");
                 session

@@ -2,7 +2,7 @@
 
 use std::fmt::Display;
 use std::fs;
-use std::io::{BufRead, stdin};
+use std::io::stdin;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -77,8 +77,8 @@ impl RmArgs {
             return Err(Error::Usage(message.to_owned()));
         }
         if self.stdin {
-            let lines: Result<Vec<String>, _> = stdin().lock().lines().collect();
-            self.paths.extend(lines.map_err(Error::Input)?);
+            let text = support::read_text(stdin()).map_err(Error::Input)?;
+            self.paths.extend(text.lines().map(str::to_owned));
         }
         let remove = async |path: &str| {
             let mut failed = 0;

@@ -99,8 +99,9 @@ impl VendorVars {
 
     fn ca_path(&self) -> Result<Option<PathBuf>, Error> {
         let usable = |text: &str| {
-            let is_usable =
-                fs::read_dir(text).is_ok() || CertificateDer::from_pem_file(text).is_ok();
+            let is_usable = fs::read_dir(text).is_ok()
+                || support::read_pem_file(text)
+                    .is_ok_and(|pem| CertificateDer::from_pem_slice(&pem).is_ok());
             is_usable.then(|| PathBuf::from(text))
         };
         let read =

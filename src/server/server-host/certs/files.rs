@@ -102,13 +102,13 @@ impl CertPair {
     }
 }
 
-/// Reads a whole file.
+/// Reads a whole text file, with each PEM block on lines of its own.
 ///
 /// # Errors
 ///
 /// Returns [`Error::File`] with the path and the I/O error.
 pub fn read(path: &Path) -> Result<Vec<u8>, Error> {
-    fs::read(path).map_err(Error::file(path))
+    support::read_pem_file(path).map_err(Error::file(path))
 }
 
 /// Reads all certificates in a PEM file.

@@ -32,13 +32,13 @@ pub fn client_config_with_cert(
     identity_paths: &(PathBuf, PathBuf),
 ) -> io::Result<ClientConfig> {
     let (certificate, key) = identity_paths;
-    let chain = CertificateDer::pem_file_iter(certificate).map_err(io::Error::other)?;
-    let chain: Result<Vec<CertificateDer<'static>>, _> = chain.collect();
+    let pem = support::read_pem_file(certificate)?;
+    let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&pem).collect();
     let mut config = client_config(ca_paths);
     set_client_certificate(
         &mut config,
         chain.map_err(io::Error::other)?,
-        &fs::read(key)?,
+        &support::read_pem_file(key)?,
     )?;
     Ok(config)
 }
@@ -112,7 +112,9 @@ fn roots(ca_paths: &[PathBuf]) -> RootCertStore {
 fn load_certificates(ca_paths: &[PathBuf]) -> Vec<CertificateDer<'static>> {
     let mut all = Vec::new();
     for file in ca_paths.iter().flat_map(|path| list_files(path)) {
-        let Ok(text) = fs::read(&file) else { continue };
+        let Ok(text) = support::read_pem_file(&file) else {
+            continue;
+        };
         let found: Vec<_> = CertificateDer::pem_slice_iter(&text).flatten().collect();
         let (added, invalid) = RootCertStore::empty().add_parsable_certificates(found.clone());
         if added == 0 || invalid > 0 {

@@ -1,6 +1,5 @@
 //! Login credentials, and the caching of access tokens.
 
-use std::fs;
 use std::path::PathBuf;
 use std::time::{Duration, Instant, SystemTime};
 
@@ -34,7 +33,7 @@ impl Credential {
             Self::File(path) => path,
         };
         let owned = path.clone();
-        let read = spawn_blocking(|| fs::read_to_string(owned).map(Zeroizing::new));
+        let read = spawn_blocking(|| support::read_text_file(owned).map(Zeroizing::new));
         match read.await.unwrap_or_else(|error| Err(error.into())) {
             Ok(text) => Ok(SecretKey::new(
                 text.lines().next().unwrap_or_default().trim(),

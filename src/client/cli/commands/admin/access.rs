@@ -1,6 +1,5 @@
 //! `admin whoami`, `admin access` and `admin policy validate`: questions about permissions.
 
-use std::fs;
 use std::path::{Path, PathBuf};
 
 use admin_types::access::{
@@ -257,7 +256,7 @@ fn describe_location(access: &LocationAccess) -> String {
 }
 
 fn read_policy(file: &Path) -> Result<String, Error> {
-    fs::read_to_string(file)
+    support::read_text_file(file)
         .map_err(|error| Error::Usage(format!("cannot read {}: {error}", file.display())))
 }
 

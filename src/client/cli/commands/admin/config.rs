@@ -1,6 +1,6 @@
 //! `admin config`: manages a deployment's runtime settings.
 
-use std::io::{read_to_string, stdin};
+use std::io::stdin;
 
 use admin_types::config::{ConfigHelp, ConfigHistoryEntry};
 use base64::Engine;
@@ -139,7 +139,7 @@ impl ConfigCommand {
                     .print(json!({ "value": STANDARD.encode(&text) }), text.trim_end())
             }
             Self::Import { .. } => {
-                let text = read_to_string(stdin()).map_err(Error::Input)?;
+                let text = support::read_text(stdin()).map_err(Error::Input)?;
                 send(session, &client, Method::PUT, "config", &text).await?;
                 print_applied(session)
             }

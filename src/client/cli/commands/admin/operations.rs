@@ -293,7 +293,12 @@ fn read_archive(file: &Path, passphrase: Option<&SecretKey>) -> Result<Vec<u8>, 
     let archive = fs::read(file).map_err(Error::file(file))?;
     let archive = match passphrase {
         Some(passphrase) => {
-            decrypt_payload(passphrase, &archive).map(|plaintext| plaintext.to_vec())
+            // In an archive of release 0.1.0, the file's byte order mark is part of the passphrase.
+            let marked = SecretKey::new(format!("\u{feff}{}", passphrase.reveal()));
+            let plaintext = [passphrase, &marked]
+                .into_iter()
+                .find_map(|key| decrypt_payload(key, &archive));
+            plaintext.map(|plaintext| plaintext.to_vec())
         }
         None => Some(archive),
     };
@@ -308,7 +313,7 @@ fn read_archive(file: &Path, passphrase: Option<&SecretKey>) -> Result<Vec<u8>, 
 }
 
 fn read_passphrase(file: &Path) -> Result<SecretKey, Error> {
-    let text = fs::read_to_string(file).map_err(Error::file(file))?;
+    let text = support::read_text_file(file).map_err(Error::file(file))?;
     let line = text.lines().next().filter(|line| !line.is_empty());
     let line = line.ok_or_else(|| Error::Usage("the passphrase is empty".to_owned()))?;
     Ok(SecretKey::new(line.to_owned()))

@@ -208,7 +208,7 @@ fn policy_record(name: &str) -> Value {
 
 /// Reads a JSON policy file.
 pub(super) fn read_policy(file: &Path) -> Result<Value, Error> {
-    let text = fs::read_to_string(file).map_err(Error::file(file))?;
+    let text = support::read_text_file(file).map_err(Error::file(file))?;
     serde_json::from_str(&text).map_err(|error| {
         Error::Usage(format!(
             "`{}` is not a valid policy: {error}",

@@ -1,0 +1,125 @@
+//! Reads the text files that users save, such as secrets, policies and certificates.
+//!
+//! Editors and shells on Windows start a file with a byte order mark, and some write UTF-16.
+
+use std::fs;
+use std::io::{self, Read};
+use std::path::Path;
+
+const BYTE_ORDER_MARK: char = '\u{feff}';
+
+/// Decodes UTF-8, or UTF-16 that starts with a byte order mark. The mark is removed.
+///
+/// # Errors
+///
+/// [`io::ErrorKind::InvalidData`] if `bytes` are in another encoding.
+pub fn decode_text(bytes: Vec<u8>) -> io::Result<String> {
+    let decode_utf16 = |rest: &[u8], decode_unit: fn([u8; 2]) -> u16| {
+        let (units, odd) = rest.as_chunks();
+        let text = char::decode_utf16(units.iter().copied().map(decode_unit));
+        let text: Result<String, _> = text.collect();
+        text.ok().filter(|_| odd.is_empty())
+    };
+    let text = match bytes.as_slice() {
+        [0xff, 0xfe, ..] => decode_utf16(&bytes, u16::from_le_bytes),
+        [0xfe, 0xff, ..] => decode_utf16(&bytes, u16::from_be_bytes),
+        _ => String::from_utf8(bytes).ok(),
+    };
+    let message = "the text is not valid UTF-8; save it in that encoding";
+    let mut text = text.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, message))?;
+    if text.starts_with(BYTE_ORDER_MARK) {
+        text.remove(0);
+    }
+    Ok(text)
+}
+
+/// Reads `reader` to its end, and decodes it with [`decode_text`].
+///
+/// # Errors
+///
+/// Fails if reading or decoding does.
+pub fn read_text(mut reader: impl Read) -> io::Result<String> {
+    let mut bytes = Vec::new();
+    reader.read_to_end(&mut bytes)?;
+    decode_text(bytes)
+}
+
+/// Reads a file, and decodes it with [`decode_text`].
+///
+/// # Errors
+///
+/// Fails if reading or decoding does.
+pub fn read_text_file(path: impl AsRef<Path>) -> io::Result<String> {
+    decode_text(fs::read(path)?)
+}
+
+/// Reads a PEM file, and puts the start of each block on a line of its own.
+///
+/// A chain that was joined with `cat` can have byte order marks, or no line break, between its
+/// blocks. PEM parsers skip such a block without an error. The text around the blocks may be in any
+/// encoding.
+///
+/// # Errors
+///
+/// Fails if the file cannot be read.
+pub fn read_pem_file(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
+    let bytes = fs::read(path)?;
+    let text =
+        decode_text(bytes.clone()).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned());
+    let text = text.replace(BYTE_ORDER_MARK, "\n");
+    let lines = text.lines().flat_map(|line| {
+        let end_len = line.strip_prefix("-----END ").and_then(|label| {
+            Some(line.len() - label.len() + label.find("-----")? + "-----".len())
+        });
+        let (first, rest) = line.split_at(end_len.unwrap_or(line.len()));
+        let rest = rest.trim();
+        [first, "\n", rest, if rest.is_empty() { "" } else { "\n" }]
+    });
+    Ok(String::from_iter(lines).into_bytes())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn byte_order_mark_selects_the_encoding_and_is_removed() {
+        let marked = "\u{feff}pässword\r\n";
+        for bytes in [
+            b"p\xc3\xa4ssword\r\n".to_vec(),
+            marked.into(),
+            marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+            marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
+        ] {
+            assert_eq!(decode_text(bytes).unwrap(), "pässword\r\n");
+        }
+    }
+
+    #[test]
+    fn other_encodings_are_rejected() {
+        for bytes in [&b"p\xe4ssword"[..], b"\xff\xfep", b"\xff\xfe\x00\xd8"] {
+            let error = decode_text(bytes.to_vec()).unwrap_err();
+            assert_eq!(error.kind(), io::ErrorKind::InvalidData);
+        }
+    }
+
+    #[test]
+    fn joined_pem_blocks_start_on_their_own_lines() {
+        let block = "-----BEGIN CERTIFICATE-----\nAA==\n-----END CERTIFICATE-----";
+        let file = tempfile::NamedTempFile::new().unwrap();
+        for separator in [&b""[..], b" ", b"\r\n", b"\xef\xbb\xbf", b"# B\xfcro\n"] {
+            let parts = [
+                b"\xef\xbb\xbf",
+                block.as_bytes(),
+                separator,
+                block.as_bytes(),
+            ];
+            fs::write(&file, parts.concat()).unwrap();
+            let text = String::from_utf8(read_pem_file(&file).unwrap()).unwrap();
+            let lines = text
+                .lines()
+                .filter(|line| !line.is_empty() && !line.starts_with('#'));
+            assert!(lines.eq(block.lines().chain(block.lines())), "{text}");
+        }
+    }
+}
