@@ -18,7 +18,7 @@ from harness.metrics import MetricsPage
 from harness.migration import Migration, assert_same, inventory, populate
 from harness.proxy import FaultyProxy
 from harness.replication import Sites, remote_url
-from harness.s3 import list_keys
+from harness.s3 import list_keys, versioned_bucket
 from harness.scenarios.migration import bucket_names, read_as
 
 
@@ -89,6 +89,25 @@ def test_deletion_right_after_a_switch_reaches_the_former_primary(pair):
     new.delete_object(Bucket="plain", Key="k")
     sites.wait_complete("a")
     assert_equal(list_keys(old, "plain"), [])
+
+
+def test_deletions_that_clients_retry_during_a_switch_reach_the_former_primary(pair):
+    old, new, sites = pair[0].client(), pair[1].client(), pair[2]
+    buckets = [versioned_bucket(pair[0], old) for _ in range(3)]
+    versions = [
+        {"Bucket": bucket, "Key": "k", "VersionId": old.put_object(Bucket=bucket, Key="k")["VersionId"]}
+        for bucket in buckets
+    ]
+    sites.add_standby("a", "b")
+    sites.wait_complete("b")
+    switch = sites.spawn("standby", "switch", "a", "b", "--report-seconds=1")
+    while versions and switch.poll() in (None, 0):
+        with contextlib.suppress(ClientError):
+            new.delete_object(**versions[-1])
+            versions.pop()
+    assert_equal(switch.communicate(timeout=120)[1], b"")
+    sites.wait_complete("a")
+    assert_equal([list_keys(old, bucket) for bucket in buckets], [[]] * 3)
 
 
 def test_bucket_that_only_the_standby_has_is_reported_until_it_is_discarded(pair):

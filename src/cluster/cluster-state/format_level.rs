@@ -18,6 +18,7 @@ use crate::identities::IdentityChange;
 use crate::keys::KeysChange;
 use crate::raft::Entry;
 use crate::settings::SettingsChange;
+use crate::sites::SiteChange;
 use crate::state::State;
 
 /// The highest level that this node reads. Unit tests get one more, so that they can raise it.
@@ -69,6 +70,7 @@ impl Command {
             | Self::ForBucket { command, .. } => command.required_level(),
             Self::Identity { change, .. } => change.required_level(),
             Self::SetBucketSetting { setting, .. } => setting.required_level(),
+            Self::Sites(SiteChange::LinkToPrimary { .. }) => FormatLevel::V10,
             Self::SetRegistry(_)
             | Self::ChangeDrives { .. }
             | Self::Keys(

@@ -217,6 +217,15 @@ fn standby_commands_apply_without_losing_a_field() {
 }
 
 #[test]
+fn link_to_the_primary_attaches_the_buckets_of_a_standby() {
+    let state = apply_commands(5000, include_str!("golden/level-10/standby.jsonl"));
+    assert!(state.is_standby());
+    let bucket = r#"{"replication":{"standby":{"id":8001,"since_ms":3}}}"#;
+    assert_preserves(&state.buckets["copied"], bucket);
+    assert_eq!(state.buckets["local"].standby_target(), None);
+}
+
+#[test]
 fn object_quota_applies_and_outlasts_a_change_of_the_size_limit() {
     let state = apply_commands(6000, include_str!("golden/level-9/quota.jsonl"));
     assert_preserves(&state.buckets["limited"], r#"{"quota":7,"object_quota":6}"#);

@@ -105,6 +105,14 @@ pub enum SiteChange {
     },
     /// Lets clients write again, and revokes the primary's credential.
     Promote,
+    /// On a standby, adds its primary as a standby and attaches the buckets. When a switch promotes
+    /// this site afterwards, they queue the first deletion, which no scan could find later.
+    LinkToPrimary {
+        /// The primary in its new role.
+        site: Box<StandbySite>,
+        /// A bucket that is never copied.
+        excluded_bucket: String,
+    },
 }
 
 impl Sites {
@@ -184,6 +192,35 @@ impl State {
                 site.exceptions.clone_from(exceptions);
             }
             SiteChange::Promote => self.sites.primary = None,
+            SiteChange::LinkToPrimary {
+                site,
+                excluded_bucket,
+            } => self.link_to_primary(site, excluded_bucket)?,
+        }
+        Ok(())
+    }
+
+    fn link_to_primary(
+        &mut self,
+        site: &StandbySite,
+        excluded_bucket: &str,
+    ) -> Result<(), CommandError> {
+        let primary = self.sites.primary.as_ref();
+        if primary.is_none_or(|primary| primary.deployment != site.deployment) {
+            return Err(CommandError::Conflict);
+        }
+        self.replace_standby(Some(site.clone()));
+        let copied = self
+            .buckets
+            .iter()
+            .filter(|(name, _)| name.as_str() != excluded_bucket);
+        let prepared = Vec::from_iter(copied.map(|(name, bucket)| PreparedBucket {
+            name: name.clone(),
+            id: bucket.id().as_u64(),
+            has_versions: true,
+        }));
+        for bucket in &prepared {
+            self.attach_bucket(site.id, bucket, site.since_ms)?;
         }
         Ok(())
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use admin_types::buckets::MIGRATION_BUCKET;
 use admin_types::replication::TargetCredentials;
 use admin_types::standby::{AddStandbyRequest, FollowRequest, ProgressReceipt, SiteProgress};
 use auth::Action;
@@ -60,7 +61,7 @@ impl StandbyOp {
             Self::Follow => return follow(ctx).await,
             Self::Progress => return record_progress(ctx).await,
             Self::Status => None,
-            Self::Add => Some(new_standby(ctx).await?),
+            Self::Add => Some(add_standby(ctx).await?),
             Self::Discard => Some(discard_bucket(ctx)?),
             Self::Remove => Some(SiteChange::RemoveStandby),
             Self::Retry => Some(SiteChange::RetryFailed {
@@ -75,15 +76,13 @@ impl StandbyOp {
     }
 }
 
-async fn new_standby(ctx: &AdminContext) -> Result<SiteChange, S3Error> {
+/// Returns the change that completes `standby/add`.
+///
+/// A standby accepts only its own primary, once that is read-only. It then takes over the role.
+async fn add_standby(ctx: &AdminContext) -> Result<SiteChange, S3Error> {
     let request: AddStandbyRequest = ctx.decrypt_json_body().await?;
-    if ctx.state.is_standby() {
-        return Err(invalid_argument(
-            "A standby cannot have a standby. Promote it first.",
-        ));
-    }
     let config = parse_server(&request.target)?;
-    Ok(SiteChange::SetStandby(Box::new(StandbySite {
+    let site = Box::new(StandbySite {
         id: getrandom::u64().map_err(|_| ErrorCode::InternalError)?,
         deployment: ctx.replicator.check_standby(&config).await?,
         config,
@@ -91,7 +90,23 @@ async fn new_standby(ctx: &AdminContext) -> Result<SiteChange, S3Error> {
         was_equal: request.is_equal,
         generation: ctx.state.generation,
         deleted_buckets: BTreeSet::new(),
-    })))
+    });
+    match &ctx.state.sites.primary {
+        None => Ok(SiteChange::SetStandby(site)),
+        Some(primary) if primary.deployment == site.deployment => {
+            // A separate change, so that every leaseholder has it before any node accepts a write.
+            let excluded_bucket = MIGRATION_BUCKET.to_owned();
+            ctx.propose(Command::Sites(SiteChange::LinkToPrimary {
+                site,
+                excluded_bucket,
+            }))
+            .await?;
+            Ok(SiteChange::Promote)
+        }
+        Some(_) => Err(invalid_argument(
+            "A standby cannot have a standby. Promote it first.",
+        )),
+    }
 }
 
 fn discard_bucket(ctx: &AdminContext) -> Result<SiteChange, S3Error> {

@@ -440,7 +440,7 @@ impl PairArgs {
         let is_pending = new.follows(old);
         if !is_pending && !old.follows(new) {
             return Err(new.refuse(&format!("is not the standby of `{}`", self.primary)));
-        } else if !is_pending && new.status.standby.is_some() {
+        } else if !is_pending && new.status.standby.is_some() && old.status.standby.is_none() {
             return Err(new.refuse("is the primary already"));
         }
         let catch_up = async |margin_ms| {
@@ -461,31 +461,33 @@ impl PairArgs {
             old.put("promote").send().await?;
             return Err(error);
         }
-        new.put("promote").send().await?;
-        old.put("remove").send().await?;
         let old_name = &self.primary;
         let new_name = &self.standby;
-        let request = AddStandbyRequest {
+        let mut request = AddStandbyRequest {
             target,
             is_equal: is_pending && !force,
         };
-        new.put("add")
-            .encrypted_json(&request)?
-            .send()
-            .await
-            .map_err(|error| {
-                new.refuse(&format!(
-                    "is now the primary, but has no standby. Run \
+        // The standby takes over once its buckets queue deletions for the former primary.
+        let mut added = new.put("add").encrypted_json(&request)?.send().await;
+        if added.is_err() {
+            // It is below format level 10, or cannot reach that site. Deletions may be missed until
+            // it is linked, which the status reports unless the sites are declared equal.
+            new.put("promote").send().await?;
+            request.is_equal = false;
+            added = new.put("add").encrypted_json(&request)?.send().await;
+        }
+        old.put("remove").send().await?;
+        added.map_err(|error| {
+            new.refuse(&format!(
+                "is now the primary, but has no standby. Run \
                  `standby add {new_name} {old_name}`: {error}"
-                ))
-            })?;
-        // A bucket queues deletions only from the first round on, and no scan finds earlier ones.
+            ))
+        })?;
         new.wait_until(session, limit, |progress, _| progress.has_finished_round())
             .await
             .map_err(|error| {
                 new.refuse(&format!(
-                    "is now the primary, but does not update `{old_name}` yet. Run `replicate \
-                     verify {new_name}` once it does: {error}"
+                    "is now the primary, but does not update `{old_name}` yet: {error}"
                 ))
             })?;
         Ok(format!(
