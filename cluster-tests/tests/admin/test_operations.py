@@ -7,15 +7,26 @@ import zipfile
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
+import pytest
 from blake3 import blake3
 from joserfc import jwt
 from joserfc.jwk import OctKey
 from minio.crypto import encrypt
 
 from harness import KIB, PASSWORD, SECRET, Server, assert_equal, assert_error, body, wait_until
+from harness.admin_api import build_zip
 from harness.cli import client
 from harness.healing import PUBLIC_METRICS, wait_healed
-from harness.iam import admin, admin_get_encrypted, assert_admin_error, new_policy, new_user, policy, statement
+from harness.iam import (
+    admin,
+    admin_get_encrypted,
+    assert_admin_error,
+    new_policy,
+    new_user,
+    new_user_with_denial,
+    policy,
+    statement,
+)
 from harness.monitoring import StreamingCommand, queued_records, start_webhook
 from harness.scenarios import admin as scenarios
 from harness.scenarios.admin import call
@@ -40,11 +51,60 @@ def test_import_grants_nothing_if_a_deny_policy_fails(server):
         return sorted(json.loads(call(server, "PUT", "import-iam-v2", packed.getvalue()))["failed"])
 
     s3, bucket = server.client(user="imported", secret=SECRET), server.bucket()
-    assert_equal(import_iam("s3:unknown-name"), ["groupPolicies", "policies", "userPolicies"], "failed entries")
-    assert_error("AccessDenied", s3.delete_object, Bucket=bucket, Key="k")
+    assert_equal(
+        import_iam("s3:unknown-name"), ["groupPolicies", "policies", "userPolicies", "users"], "failed entries"
+    )
+    assert_error("InvalidAccessKeyId", s3.delete_object, Bucket=bucket, Key="k")
     assert_equal(import_iam("s3:object-lock-mode"), [], "failed entries with a valid policy")
     s3.put_object(Bucket=bucket, Key="k", Body=b"")
     assert_error("AccessDenied", s3.delete_object, Bucket=bucket, Key="k")
+
+
+@pytest.mark.parametrize("exists", [False, True])
+def test_import_never_grants_what_either_policy_of_a_user_denies(server, exists):
+    s3, bucket = server.client(), server.bucket()
+    for key in "own", "group", "open":
+        s3.put_object(Bucket=bucket, Key=key)
+    users = [f"{bucket}-{number:02}" for number in range(40)]
+    if exists:
+        admin(server).user_add(users[0], SECRET)
+    allow = statement("Allow", "s3:GetObject", f"{bucket}/*")
+    files = {
+        "policies": {
+            f"{bucket}-{key}": policy(allow, statement("Deny", "s3:GetObject", f"{bucket}/{key}"))
+            for key in ("own", "group")
+        },
+        "users": {user: {"secretKey": SECRET} for user in users[exists:]},
+        "groups": {bucket: {"members": users}},
+        "user_mappings": {user: {"policy": f"{bucket}-own"} for user in users},
+        "group_mappings": {bucket: {"policy": f"{bucket}-group"}},
+    }
+    archive = build_zip({f"iam-assets/{name}.json": entries for name, entries in files.items()})
+
+    def read(key):
+        return server.signed_request("GET", f"/{bucket}/{key}", user=users[0], secret=SECRET)[0]
+
+    with ThreadPoolExecutor() as pool:
+        imported = pool.submit(call, server, "PUT", "import-iam", archive)
+        while not imported.done():
+            assert_equal([read("own"), read("group")], [403, 403])
+        imported.result()
+    assert_equal([read("own"), read("group"), read("open")], [403, 403, 200])
+
+
+def test_failed_import_leaves_an_unchanged_user_enabled(server):
+    bucket = server.bucket()
+    user = new_user_with_denial(server, "s3:PutObject", f"{bucket}/*")
+    files = {
+        "policies": {"invalid": {"Statement": [{"Effect": "Deny"}]}},
+        "groups": {bucket: {"members": [user]}},
+        "group_mappings": {bucket: {"policy": "invalid"}},
+    }
+    archive = build_zip({f"iam-assets/{name}.json": entries for name, entries in files.items()})
+    assert_equal(
+        sorted(json.loads(call(server, "PUT", "import-iam-v2", archive))["failed"]), ["groupPolicies", "policies"]
+    )
+    server.client(user=user, secret=SECRET).list_objects_v2(Bucket=bucket)
 
 
 def test_users_are_created_with_a_policy_and_listed_by_bucket(server):

@@ -4,6 +4,8 @@
 //! Each entry requires the same permission as the equivalent single request. Otherwise
 //! `admin:ImportIAM` would grant full control.
 
+mod hold;
+
 use std::collections::BTreeMap;
 
 use admin_types::iam::AddUserRequest;
@@ -16,6 +18,7 @@ use s3_types::{ErrorCode, S3Error};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
+use self::hold::Hold;
 use crate::archive::{Files, unpack};
 use crate::context::{AdminContext, delegation};
 use crate::iam::Realm;
@@ -28,6 +31,8 @@ use crate::response::{AdminResponse, empty_response, json_response};
 
 const MAPPINGS_SKIPPED: &str = "No policies are attached while a policy with a Deny statement cannot be attached. Fix that \
      error and import again.";
+const USER_HELD: &str = "The user stays disabled, because only a part of their policies and groups was imported. Fix \
+     the other errors and import again, or enable the user.";
 
 /// The response format of an import.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -73,6 +78,14 @@ fn mapping_item(name: &str, mapping: &MappingEntry) -> ImportItem {
     ImportItem::Mapping([(name.to_owned(), split_names(&mapping.policy))].into())
 }
 
+/// The entries that determine the permissions of users.
+struct Archive {
+    policies: BTreeMap<String, Value>,
+    users: BTreeMap<String, AddUserRequest>,
+    groups: BTreeMap<String, GroupEntry>,
+    mappings: Vec<(PolicyTarget, MappingEntry)>,
+}
+
 /// Imports an archive. Existing entries with the same name are replaced.
 pub(crate) async fn import_iam(
     format: ImportResponse,
@@ -92,25 +105,33 @@ pub(crate) async fn import_iam(
     let users = users.map(|(name, mapping)| (PolicyTarget::User(normalize_name(&name)), mapping));
     let groups =
         groups.map(|(name, mapping)| (PolicyTarget::Group(normalize_name(&name)), mapping));
-    let mappings = users.chain(groups).collect();
-    let policies = parse_file::<Value>(&files, "policies")?;
-    for (name, policy) in &policies {
+    let archive = Archive {
+        mappings: users.chain(groups).collect(),
+        policies: parse_file(&files, "policies")?,
+        users: parse_file(&files, "users")?,
+        groups: parse_file(&files, "groups")?,
+    };
+    let keys = parse_file::<ImportedServiceAccount>(&files, "svcaccts")?;
+    let holds = hold::select(&archive, ctx);
+    start_holds(&holds, ctx).await?;
+    for (name, policy) in &archive.policies {
         let result = self::import_policy(name, policy, ctx).await;
         report.record("policies", ImportItem::Name(name.clone()), result);
     }
-    for (name, new) in parse_file::<AddUserRequest>(&files, "users")? {
-        let result = import_user(&name, new, ctx).await;
-        report.record("users", ImportItem::Name(name), result);
+    for (name, new) in &archive.users {
+        let result = import_user(name, new, holds.contains_key(name), ctx).await;
+        report.record("users", ImportItem::Name(name.clone()), result);
     }
-    for (name, entry) in parse_file::<GroupEntry>(&files, "groups")? {
+    for (name, entry) in archive.groups {
         let result = import_group(&name, entry, ctx).await;
         report.record("groups", ImportItem::Name(name), result);
     }
-    for (name, key) in parse_file::<ImportedServiceAccount>(&files, "svcaccts")? {
+    for (name, key) in keys {
         let result = self::import_service_account(&name, key, ctx).await;
         report.record("serviceAccounts", ImportItem::Name(name), result);
     }
-    assign_all(mappings, &policies, &mut report, ctx).await;
+    assign_all(archive.mappings, &archive.policies, &mut report, ctx).await;
+    end_holds(&holds, &archive.users, &mut report, ctx).await;
     let unsupported: Vec<ImportItem> = unsupported
         .into_iter()
         .map(|(name, mapping)| mapping_item(&name, &mapping))
@@ -234,14 +255,70 @@ async fn import_policy(name: &str, policy: &Value, ctx: &AdminContext) -> Result
     policies::put(name.to_owned(), policy.to_string(), ctx).await
 }
 
-async fn import_user(name: &str, new: AddUserRequest, ctx: &AdminContext) -> Result<(), S3Error> {
+async fn import_user(
+    name: &str,
+    new: &AddUserRequest,
+    is_held: bool,
+    ctx: &AdminContext,
+) -> Result<(), S3Error> {
     ctx.authorize(Action::CreateUser)?;
     let credential = Credential {
         access_key: name.to_owned(),
-        secret_key: new.secret_key,
+        secret_key: new.secret_key.clone(),
     };
     check_credential(&credential)?;
-    users::set(credential, new.status != "disabled", ctx).await
+    users::set(credential, new.status != "disabled" && !is_held, ctx).await
+}
+
+async fn set_enabled(name: &str, enabled: bool, ctx: &AdminContext) -> Result<(), S3Error> {
+    let name = name.to_owned();
+    ctx.change_iam(IdentityChange::EnableUser { name, enabled })
+        .await
+}
+
+/// Disables the held users that are enabled.
+async fn start_holds(holds: &BTreeMap<String, Hold>, ctx: &AdminContext) -> Result<(), S3Error> {
+    let users = &ctx.state.identities.users;
+    let is_enabled = |name: &&String| users.get(name).is_some_and(|user| user.enabled);
+    for name in Vec::from_iter(holds.keys().filter(is_enabled)) {
+        ctx.authorize(Action::DisableUser)?;
+        ctx.authorize(Action::EnableUser)?;
+        delegation::check_may_grant(ctx)?;
+        set_enabled(name, false, ctx).await?;
+    }
+    Ok(())
+}
+
+/// Gives each held user the status in the archive, or else the one from before.
+async fn end_holds(
+    holds: &BTreeMap<String, Hold>,
+    users: &BTreeMap<String, AddUserRequest>,
+    report: &mut Report,
+    ctx: &AdminContext,
+) {
+    for (name, hold) in holds {
+        let entry = users
+            .get(name)
+            .filter(|_| !report.has_failed("users", name));
+        let was_enabled = ctx
+            .state
+            .identities
+            .users
+            .get(name)
+            .is_some_and(|user| user.enabled);
+        let result = match entry {
+            _ if !entry.map_or(was_enabled, |entry| entry.status != "disabled") => continue,
+            _ if !hold.is_settled(name, report, ctx) => Err(S3Error::new(
+                ErrorCode::XMinioIAMActionNotAllowed,
+                USER_HELD,
+            )),
+            Some(entry) => import_user(name, entry, false, ctx).await,
+            None => set_enabled(name, true, ctx).await,
+        };
+        if result.is_err() {
+            report.record("users", ImportItem::Name(name.clone()), result);
+        }
+    }
 }
 
 async fn import_group(name: &str, entry: GroupEntry, ctx: &AdminContext) -> Result<(), S3Error> {
