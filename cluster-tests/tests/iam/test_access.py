@@ -4,7 +4,7 @@ import itertools
 import json
 import random
 
-from harness import SECRET
+from harness import SECRET, USER
 from harness.admin_api import admin_request
 from harness.iam import admin, new_policy, new_service_account, new_user, policy, statement
 
@@ -172,3 +172,18 @@ def test_validation_reports_syntax_errors_invalid_statements_and_public_access(s
     public = policy(statement("Allow", "s3:GetObject", "abc/*", Principal="*"))
     assert post(server, "validate-policy", public, query="bucket=abc")["public"]
     assert not post(server, "validate-policy", public, query="bucket=other")["valid"]
+
+
+def test_key_with_its_own_policy_learns_nothing_about_its_owner(server):
+    bucket = server.bucket()
+    denial = new_policy(server, statement("Deny", "s3:GetObject", f"{bucket}/*"))
+    user, _ = new_user(server, "readwrite", denial)
+    probe = policy(statement("Allow", "s3:GetObject", "*", Condition={"StringEquals": {"aws:username": "guess"}}))
+    for owner, client in (user, admin(server, user, SECRET)), (USER, admin(server)):
+        key, _ = new_service_account(
+            client, access_key=f"key-{len(owner)}-{bucket}"[:20], secret_key=SECRET, policy=probe
+        )
+        caller = admin_request(server, "GET", "whoami", user=key, secret=SECRET)
+        shown = json.dumps([caller, explain(server, key, bucket=bucket, key="k")])
+        assert caller["user"] == key and f'"{owner}"' not in shown and denial not in shown, shown
+        explain(server, key, 403, bucket=bucket, key="k", draftPolicies={"draft": json.dumps(probe)})

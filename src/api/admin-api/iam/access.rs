@@ -14,6 +14,7 @@ use serde::de::IgnoredAny;
 use types::{BucketName, ObjectKey};
 
 use crate::context::AdminContext;
+use crate::context::delegation::CredentialLimits;
 use crate::iam::links;
 use crate::request::{invalid_argument, parse_bucket};
 use crate::response::{AdminResponse, json_response};
@@ -185,6 +186,13 @@ impl SimulatedRequest {
 fn simulate_caller(ctx: &AdminContext) -> AccessSimulator {
     ctx.requester
         .simulate_caller(&ctx.state, ctx.base_conditions.clone(), ctx.now)
+}
+
+/// Returns whether the caller must not learn about its owner. A credential with its own policy is
+/// often given to a third party.
+fn hides_owner(ctx: &AdminContext) -> bool {
+    CredentialLimits::of(ctx.requester.identity(), &ctx.state).has_policy
+        && authorize_other_users(ctx).is_err()
 }
 
 /// Returns a simulator for a user or service account, or else for an anonymous caller.

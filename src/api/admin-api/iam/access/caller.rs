@@ -5,7 +5,7 @@ use auth::{Action, Owner, Resource};
 use iam::{LDAP_PROVIDER, PolicySource};
 use s3_types::S3Error;
 
-use super::{locations, simulate_caller};
+use super::{hides_owner, locations, simulate_caller};
 use crate::context::AdminContext;
 use crate::iam::federated_keys;
 use crate::response::format_time;
@@ -47,7 +47,7 @@ pub(super) async fn describe(ctx: &AdminContext) -> Result<CallerInfo, S3Error> 
     let policies = simulator.policies().iter();
     let attached = policies.filter(|policy| policy.source == PolicySource::Identity);
     let guardrails = ctx.requester.guardrails();
-    Ok(CallerInfo {
+    let mut info = CallerInfo {
         user: name.to_owned(),
         display_name: display_name.map_or(name, String::as_str).to_owned(),
         provider: provider.to_owned(),
@@ -66,5 +66,12 @@ pub(super) async fn describe(ctx: &AdminContext) -> Result<CallerInfo, S3Error> 
         has_quorum: !ctx.cluster_state.is_stalled(),
         deployment_id: ctx.state.deployment.clone(),
         version: release::VERSION.to_owned(),
-    })
+    };
+    if hides_owner(ctx) {
+        info.user.clone_from(&info.access_key);
+        info.display_name.clone_from(&info.access_key);
+        info.groups.clear();
+        info.policies.clear();
+    }
+    Ok(info)
 }

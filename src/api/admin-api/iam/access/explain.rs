@@ -14,7 +14,9 @@ use iam::{AccessSimulator, AppliedPolicy, PolicySource};
 use s3_types::{ErrorCode, S3Error};
 use serde_json::Value;
 
-use super::{SimulatedRequest, authorize_other_users, simulate_caller, simulate_other};
+use super::{
+    SimulatedRequest, authorize_other_users, hides_owner, simulate_caller, simulate_other,
+};
 use crate::context::AdminContext;
 use crate::iam::policies::policy_json;
 use crate::request::{invalid_argument, parse_bucket};
@@ -23,6 +25,17 @@ use crate::request::{invalid_argument, parse_bucket};
 const STATEMENTS_MAX: usize = 200;
 /// Maximum number of failed conditions in a response. Each repeats values of the request.
 const FAILED_CONDITIONS_MAX: usize = 32;
+/// Replaces what a restricted credential must not learn about its owner.
+const HIDDEN: &str = "(hidden)";
+/// The global condition keys that describe the request, and not its sender.
+const REQUEST_KEYS: [&str; 6] = [
+    "aws:currenttime",
+    "aws:epochtime",
+    "aws:referer",
+    "aws:securetransport",
+    "aws:sourceip",
+    "aws:useragent",
+];
 
 /// A policy with the traces of its statements.
 type PolicyTrace<'a> = (&'a AppliedPolicy, Vec<StatementTrace>);
@@ -32,6 +45,13 @@ pub(super) async fn explain(ctx: &AdminContext) -> Result<Explanation, S3Error> 
     let mut simulator = select_user(&body, ctx)?;
     let request = SimulatedRequest::parse(&simulator, &body.check)?;
     simulator.select_bucket(&ctx.state, request.resource.bucket());
+    let is_owner_hidden = hides_owner(ctx);
+    // The conditions of a draft could test the owner's name and claims.
+    if is_owner_hidden && (!body.draft_policies.is_empty() || body.draft_bucket_policy.is_some()) {
+        let message = "A credential with its own policy cannot explain draft policies. Sign with the \
+                       credentials of a user.";
+        return Err(S3Error::new(ErrorCode::AccessDenied, message));
+    }
     apply_drafts(&mut simulator, &body, &request)?;
     let allowed = request.is_allowed(&simulator);
     let mut is_complete = request.context.overruns() == 0;
@@ -64,6 +84,9 @@ pub(super) async fn explain(ctx: &AdminContext) -> Result<Explanation, S3Error> 
     for statement in &mut statements {
         statement.failed_conditions.truncate(remaining);
         remaining -= statement.failed_conditions.len();
+        if is_owner_hidden {
+            hide_owner(statement);
+        }
     }
     let mut summary = summarize_acls(&mut simulator, &request, allowed)
         .unwrap_or_else(|| summarize(reason, request.action, &statements));
@@ -78,9 +101,27 @@ pub(super) async fn explain(ctx: &AdminContext) -> Result<Explanation, S3Error> 
         allowed,
         reason,
         summary,
-        user: user.to_owned(),
+        user: if is_owner_hidden {
+            ctx.access_key()
+        } else {
+            user
+        }
+        .to_owned(),
         statements,
     })
+}
+
+/// Removes the names of the owner's policies, and all condition values but those of the request.
+fn hide_owner(statement: &mut StatementResult) {
+    if !matches!(statement.source.as_str(), "inline" | "bucket") {
+        HIDDEN.clone_into(&mut statement.policy);
+    }
+    for condition in &mut statement.failed_conditions {
+        let key = condition.key.to_ascii_lowercase();
+        if !key.starts_with("s3:") && !REQUEST_KEYS.contains(&key.as_str()) {
+            condition.actual = vec![HIDDEN.to_owned()];
+        }
+    }
 }
 
 fn select_user(body: &ExplainRequest, ctx: &AdminContext) -> Result<AccessSimulator, S3Error> {
