@@ -291,6 +291,15 @@ def test_dry_run_with_a_tag_filter_needs_permission_to_read_tags(server):
         admin_request(server, "POST", "lifecycle/dry-run", payload, f"bucket={bucket}", code, user=user, secret=SECRET)
 
 
+def test_dry_run_with_a_tag_filter_is_denied_if_the_tags_of_some_keys_are(server):
+    bucket = server.bucket()
+    denial = statement("Deny", "s3:GetObjectTagging", f"{bucket}/own/secret/*")
+    user, _ = new_user(server, new_policy(server, statement("Allow", "s3:*", bucket, f"{bucket}/*"), denial))
+    for prefix, code in [("own/", 403), ("own/open/", 200)]:
+        payload = document(rule("a", {"And": {"Prefix": prefix, "Tag": TAG}}, **DAYS))
+        admin_request(server, "POST", "lifecycle/dry-run", payload, f"bucket={bucket}", code, user=user, secret=SECRET)
+
+
 def test_dry_run_is_denied_like_a_listing_of_the_whole_bucket(server):
     bucket, payload = server.bucket(), document(rule("a", **DAYS))
     denial = statement("Deny", "s3:ListBucketVersions", bucket, Condition={"StringEquals": {"s3:prefix": ""}})

@@ -57,6 +57,29 @@ impl Policy {
         names
     }
 
+    /// Returns whether a Deny of `action` may apply to an object whose `BUCKET/KEY` starts with
+    /// `prefix`, whatever its conditions.
+    pub fn may_deny_below(&self, user: Option<&str>, action: Action, prefix: &str) -> bool {
+        let prefix = format!("{S3_ARN_PREFIX}{prefix}");
+        self.statements.iter().any(|statement| {
+            let resources = &statement.resources;
+            statement.effect == Effect::Deny
+                && statement.actions.contains(action)
+                && statement.matches_principal(user)
+                && if resources.negated {
+                    !resources.items.iter().any(|pattern| {
+                        let start = pattern.literal_prefix();
+                        prefix.starts_with(start) && pattern.is_prefix_wildcard(start)
+                    })
+                } else {
+                    resources
+                        .items
+                        .iter()
+                        .any(|pattern| pattern.can_start_with(&prefix))
+                }
+        })
+    }
+
     /// Returns whether a Deny without conditions or `NotResource` applies to a request.
     pub fn always_denies(
         &self,

@@ -59,6 +59,18 @@ pub(super) async fn dry_run(
             ctx.requester.yield_if_busy().await;
             ctx.requester
                 .authorize(&ctx.state, action, objects.clone())?;
+            let set = ctx.requester.policy_set(&ctx.state, &objects)?;
+            let user = ctx.requester.identity().user();
+            let prefix = format!("{name}/{}", rule.filter.key_prefix());
+            let mut policies = set.user.iter().chain(&set.bucket).chain(&set.inline);
+            if policies.any(|policy| policy.may_deny_below(user, action, &prefix)) {
+                let message = format!(
+                    "A policy may deny {} below {prefix}. Preview a rule with another prefix, or \
+                     without tags.",
+                    action.as_str()
+                );
+                return Err(S3Error::new(ErrorCode::AccessDenied, message));
+            }
         }
     }
     let store = Arc::clone(&admin.node.store);
