@@ -90,10 +90,11 @@ fn bucket_steps(
             "excludes keys from versioning, which prevents object lock; run `sarsen version enable`",
         );
     }
+    let ends_exclusions = spec.versioning == Some(true) && bucket.has_versioning_exclusions;
     let tags = spec.tags.clone().filter(|tags| tags.pairs() != bucket.tags);
     let steps = [
         existing.is_none().then_some(BucketStep::Create),
-        versioning.map(|_| BucketStep::EnableVersioning),
+        (versioning.is_some() || ends_exclusions).then_some(BucketStep::EnableVersioning),
         object_lock.map(|_| BucketStep::EnableObjectLock),
         changed(&spec.quota, &bucket.quota).map(BucketStep::SetQuota),
         changed(&spec.policy, &bucket.policy).map(BucketStep::SetPolicy),

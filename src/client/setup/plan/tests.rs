@@ -165,3 +165,24 @@ fn conflicts_yield_no_plan() {
         assert!(conflict.contains(expected), "{text}: {conflict}");
     }
 }
+
+#[test]
+fn versioning_ends_the_exclusions_of_a_bucket() {
+    let mut current = Current::default();
+    let bucket = Bucket {
+        versioning: true,
+        has_versioning_exclusions: true,
+        ..Bucket::default()
+    };
+    current.buckets.insert("docs".to_owned(), bucket);
+    assert!(
+        describe("buckets: [{name: docs}]", &current)
+            .unwrap()
+            .is_empty()
+    );
+    let changes = describe("buckets: [{name: docs, versioning: true}]", &current).unwrap();
+    assert!(
+        changes.concat().starts_with("enable versioning"),
+        "{changes:?}"
+    );
+}
