@@ -7,9 +7,9 @@ import stat
 import pytest
 from botocore.exceptions import ClientError
 
-from harness import MIB, PASSWORD, USER, Server, assert_equal, read_tree, wait_until
+from harness import MIB, PASSWORD, SECRET, USER, Server, assert_equal, read_tree, wait_until
 from harness.cli import client
-from harness.iam import admin
+from harness.iam import admin, new_user
 
 
 def bucket_with(server, objects):
@@ -220,3 +220,24 @@ def test_mirror_keeps_the_copy_of_an_object_that_the_listing_missed(server):
         pipe.read()
     assert b"was not listed" in mirror.communicate(timeout=60)[1]
     assert (mc.home / "down/late").exists()
+
+
+@pytest.mark.parametrize("command", ["cp", "mv"])
+def test_no_clobber_keeps_existing_targets_and_their_sources(server, command):
+    mc, path, contents = bucket_with(server, {"from/a": b"new", "from/b": b"new", "to/a": b"old"})
+    assert "Skipped" in mc(command, "--no-clobber", "--recursive", f"{path}/from/", f"{path}/to/")
+    copied = {"from/b": b"new"} if command == "cp" else {}
+    assert_equal(contents(), {"from/a": b"new", "to/a": b"old", "to/b": b"new", **copied})
+    write(mc, {"saved/a": b"file"})
+    mc(command, "-n", "--recursive", f"{path}/to/", "saved/")
+    assert_equal([(mc.home / "saved" / name).read_bytes() for name in "ab"], [b"file", b"new"])
+
+
+@pytest.mark.parametrize("size", [1, 11 * MIB])
+def test_no_clobber_protects_a_target_that_the_user_cannot_see(server, size):
+    mc, path, contents = bucket_with(server, {"k": b"old"})
+    user, _ = new_user(server, "writeonly")
+    mc("alias", "set", "blind", server.endpoint, user, SECRET)
+    write(mc, {"file": bytes(size)})
+    mc.assert_fails("PreconditionFailed", "mv", "-n", "-s", "5MiB", "file", f"{path.replace('mycluster1', 'blind')}/k")
+    assert_equal((contents(), (mc.home / "file").exists()), ({"k": b"old"}, True))

@@ -1,6 +1,7 @@
 //! Concurrent copies between any combination of files and objects.
 
 use std::fs;
+use std::io::ErrorKind;
 use std::num::NonZeroUsize;
 use std::path::Path;
 use std::sync::Arc;
@@ -9,6 +10,7 @@ use std::time::Instant;
 
 use auth::url_encode;
 use futures_util::{StreamExt, TryStreamExt, stream};
+use http::header::IF_NONE_MATCH;
 use http::{HeaderMap, HeaderValue};
 use indicatif::{ProgressBar, ProgressStyle};
 use s3_client::Stored;
@@ -29,7 +31,7 @@ use crate::move_source::MoveSource;
 use crate::object_attrs::{ORIGIN_TIME_HEADER, preserving_headers};
 use crate::output::{Output, format_size};
 use crate::resume::ResumeFile;
-use crate::save::save_to_file;
+use crate::save::{Commit, save_to_file};
 use crate::session::{Resource, Session};
 use crate::tags;
 use crate::upload::{PartOptions, Upload, metadata_headers};
@@ -52,6 +54,8 @@ pub(crate) struct CopyOptions {
     pub(crate) tags: Option<HeaderValue>,
     /// Whether the source is removed after a successful copy.
     pub(crate) remove_source: bool,
+    /// Whether a source is skipped if its target exists.
+    pub(crate) keeps_existing: bool,
     /// Whether the sources are files inside ZIP objects, which the server cannot copy by itself.
     pub(crate) is_source_in_zip: bool,
     /// Whether file mode, owner and timestamps are preserved.
@@ -91,6 +95,10 @@ impl CopyOptions {
             client: session.client(&to.alias)?,
             target: to.clone(),
             headers,
+            conditions: HeaderMap::from_iter(
+                self.keeps_existing
+                    .then(|| (IF_NONE_MATCH, HeaderValue::from_static("*"))),
+            ),
             algorithm: self.algorithm.unwrap_or(DEFAULT_ALGORITHM),
             parts: self.parts,
             progress: None,
@@ -248,6 +256,12 @@ pub(crate) fn copy_record(from: &str, to: &Location, len: u64, totals: (usize, u
     })
 }
 
+/// Returns whether a write may have failed because its target exists.
+fn is_conflict(error: &Error) -> bool {
+    error.code() == "PreconditionFailed"
+        || matches!(error, Error::File { source, .. } if source.kind() == ErrorKind::AlreadyExists)
+}
+
 fn progress_style() -> ProgressStyle {
     let template = "{binary_bytes} of {binary_total_bytes} {wide_bar} {percent}% {binary_bytes_per_sec} ETA {eta}";
     let style = ProgressStyle::with_template(template);
@@ -301,7 +315,16 @@ impl Copier {
             Resource::Folder => return Ok(()),
         };
         let source_id = ContentId::of(&from);
-        let stored = self.transfer(&from, to).await?;
+        // The write checks this again. It would have sent the data by then.
+        if self.is_kept(to).await {
+            return self.report_skipped(&source, to, len);
+        }
+        let stored = match self.transfer(&from, to).await {
+            Err(error) if is_conflict(&error) && self.is_kept(to).await => {
+                return self.report_skipped(&source, to, len);
+            }
+            stored => stored?,
+        };
         let target_id = match to {
             Location::Local(path) => ContentId::of_file(path),
             Location::Remote(_) => stored.and_then(|stored| ContentId::of_etag(&stored.etag)),
@@ -327,6 +350,27 @@ impl Copier {
         } else {
             Ok(())
         }
+    }
+
+    /// Returns whether `to` is known to exist, and must not be replaced.
+    async fn is_kept(&self, to: &Location) -> bool {
+        match to {
+            _ if !self.options.keeps_existing => false,
+            Location::Local(path) => fs::symlink_metadata(path).is_ok_and(|found| !found.is_dir()),
+            Location::Remote(remote) => match self.session.client(&remote.alias) {
+                Ok(client) => RemoteObject::stat(client, remote.clone(), None)
+                    .await
+                    .is_ok(),
+                Err(_) => false,
+            },
+        }
+    }
+
+    fn report_skipped(&self, source: &Location, to: &Location, len: u64) -> Result<(), Error> {
+        self.progress.dec_length(len);
+        let record =
+            json!({ "source": source.to_string(), "target": to.to_string(), "skipped": true });
+        self.print(record, format!("Skipped `{source}`: `{to}` exists."))
     }
 
     /// Records that a copy matches its source, unless the source has changed since it had `before`.
@@ -371,7 +415,12 @@ impl Copier {
                 (object.clone().download(progress).await?, to)
             }
         };
-        save_to_file(stream, path, &attrs, self.options.remove_source).await?;
+        let commit = match (self.options.keeps_existing, self.options.remove_source) {
+            (true, _) => Commit::Create,
+            (false, true) => Commit::ReplaceDurably,
+            (false, false) => Commit::Replace,
+        };
+        save_to_file(stream, path, &attrs, commit).await?;
         Ok(None)
     }
 
@@ -532,6 +581,7 @@ fn header_value(text: &str) -> Result<HeaderValue, Error> {
 async fn copy_in_one_request(object: &RemoteObject, upload: &Upload) -> Result<Stored, Error> {
     let mut headers = upload.headers.clone();
     headers.extend(copy_source_headers(object)?);
+    headers.extend(upload.conditions.clone());
     Ok(upload.key().copy_object(None, &headers).await?)
 }
 

@@ -12,15 +12,22 @@ use crate::chunk_stream::ChunkStream;
 use crate::error::Error;
 use crate::file_attrs::FileAttrs;
 
+/// How a written file takes its place.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Commit {
+    Replace,
+    /// Also syncs the file and its directory. A move needs this before it removes the source.
+    ReplaceDurably,
+    /// Syncs likewise, and fails if the file exists.
+    Create,
+}
+
 /// Writes `stream` to a temporary file and renames it to `path`.
-///
-/// If `durable` is set, syncs the file and its directory. A move needs this before it removes the
-/// source.
 pub(crate) async fn save_to_file(
     mut stream: ChunkStream,
     path: &Path,
     attrs: &FileAttrs,
-    durable: bool,
+    commit: Commit,
 ) -> Result<(), Error> {
     if path.as_os_str().as_encoded_bytes().ends_with(b"/") {
         // A folder marker object becomes a directory.
@@ -54,6 +61,10 @@ pub(crate) async fn save_to_file(
     attrs.restore(file).map_err(Error::file(path))?;
     write_stream(&mut stream, file, path).await?;
     attrs.restore(file).map_err(Error::file(path))?;
+    if commit == Commit::Create {
+        return temporary.commit_new().map_err(Error::file(path));
+    }
+    let durable = commit == Commit::ReplaceDurably;
     if durable {
         file.sync_all().map_err(Error::file(path))?;
     }

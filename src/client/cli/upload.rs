@@ -31,6 +31,8 @@ pub(crate) struct Upload {
     pub(crate) target: RemotePath,
     /// Metadata, tagging and encryption headers of the new object.
     pub(crate) headers: HeaderMap,
+    /// The preconditions of the request that creates the object.
+    pub(crate) conditions: HeaderMap,
     pub(crate) algorithm: ChecksumAlgorithm,
     pub(crate) parts: PartOptions,
     pub(crate) progress: Option<ProgressBar>,
@@ -108,7 +110,9 @@ impl Upload {
     pub(crate) async fn put(&self, bytes: Bytes) -> Result<Stored, Error> {
         let checksum = compute_checksum(self.algorithm, &bytes);
         let payload = Payload::Buffered(bytes, checksum, self.progress.clone());
-        Ok(self.key().put_object(None, &self.headers, payload).await?)
+        let mut headers = self.headers.clone();
+        headers.extend(self.conditions.clone());
+        Ok(self.key().put_object(None, &headers, payload).await?)
     }
 
     pub(crate) fn key(&self) -> RemoteKey<'_> {
@@ -222,8 +226,9 @@ impl Upload {
         parts: &[UploadedPart],
     ) -> Result<Stored, Error> {
         let key = self.key();
-        let headers = HeaderMap::new();
-        Ok(key.complete_upload(upload_id, parts, &headers).await?)
+        Ok(key
+            .complete_upload(upload_id, parts, &self.conditions)
+            .await?)
     }
 }
 

@@ -166,6 +166,9 @@ pub(crate) struct CpArgs {
     /// Copy folders recursively. `a` copies the folder itself, `a/` only its contents.
     #[arg(short, long)]
     recursive: bool,
+    /// Skip each source whose target exists. `mv` keeps those sources.
+    #[arg(short = 'n', long)]
+    no_clobber: bool,
     /// Copy this version of the source.
     #[arg(long, alias = "vid", value_name = "ID", conflicts_with_all = ["recursive", "rewind"])]
     version_id: Option<String>,
@@ -228,6 +231,7 @@ impl CpArgs {
         }
         let mut options = CopyOptions {
             remove_source,
+            keeps_existing: self.no_clobber,
             is_source_in_zip: self.zip,
             parts: self.multipart.part_options(),
             ..self.transfer.copy_options()?

@@ -21,7 +21,7 @@ use crate::file_attrs::FileAttrs;
 use crate::list::{Depth, ListEntry, ListMode};
 use crate::location::{Location, RemotePath, base_name};
 use crate::output::{format_size, format_time};
-use crate::save::save_to_file;
+use crate::save::{Commit, save_to_file};
 use crate::session::{Resource, Session};
 use crate::sse::SseReadArgs;
 use crate::tags;
@@ -172,7 +172,7 @@ impl PipeArgs {
         let input = ChunkStream::from_stdin().with_progress(progress.clone());
         match session.parse_target(&self.path, false)? {
             Location::Local(path) => {
-                save_to_file(input, &path, &FileAttrs::default(), false).await?
+                save_to_file(input, &path, &FileAttrs::default(), Commit::Replace).await?
             }
             Location::Remote(_) => self.upload(session, input).await?,
         }

@@ -20,7 +20,7 @@ use crate::error::Error;
 use crate::file_attrs::FileAttrs;
 use crate::location::Location;
 use crate::output::format_size;
-use crate::save::save_to_file;
+use crate::save::{Commit, save_to_file};
 use crate::session::{Resource, Session};
 use crate::upload::PartOptions;
 
@@ -71,7 +71,7 @@ impl OdArgs {
         let stream = transfer.stream.with_progress(progress.clone());
         match &target {
             Location::Local(path) => {
-                save_to_file(stream, path, &FileAttrs::default(), false).await?
+                save_to_file(stream, path, &FileAttrs::default(), Commit::Replace).await?
             }
             Location::Remote(remote) => {
                 let mut upload =
