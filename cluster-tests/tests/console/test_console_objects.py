@@ -3,13 +3,14 @@
 import base64
 import gzip
 import io
+import re
 import wave
 
 import pytest
 from playwright.sync_api import expect
 
-from harness import MIB, SECRET, body
-from harness.browser import VIEWPORTS
+from harness import MIB, SECRET, body, wait_until
+from harness.browser import VIEWPORTS, run_shell
 from harness.cli import ALIAS, client
 from harness.iam import new_policy, new_user, statement
 from harness.object_browser import (
@@ -359,3 +360,35 @@ def test_object_above_the_copy_limit_is_renamed_with_its_metadata(server, consol
     renamed = s3.get_object(Bucket=bucket.name, Key="renamed")
     assert {**attributes, "TagCount": 1, "ContentLength": count * len(part)}.items() <= renamed.items()
     assert all(chunk == part for chunk in renamed["Body"].iter_chunks(len(part)))
+
+
+def test_copied_rename_command_replaces_nothing_by_default(server, console):
+    bucket = Bucket(server, {"a": b"a", "b": b"b"})
+    browse(console, bucket)
+    choose(console, "Actions for a", "Rename")
+    console.fill("New name", "b")
+    run_shell(server, console.copy_command())
+    assert bucket.contents() == {"a": b"a", "b": b"b"}
+
+
+def test_rename_keeps_a_source_whose_metadata_changes_meanwhile(server, console):
+    bucket = Bucket(server, {"a": b"a"})
+    source = {"Bucket": bucket.name, "Key": "a"}
+    written = bucket.s3.head_object(**source)["LastModified"]
+
+    def edit():
+        bucket.put("a", b"a", Metadata={"edited": "yes"})
+        return bucket.s3.head_object(**source)["LastModified"] > written
+
+    def edit_before_deletion(route):
+        if route.request.method == "DELETE":
+            wait_until("the edit has a later time", edit)
+        route.continue_()
+
+    console.page.route(re.compile("key=a"), edit_before_deletion)
+    browse(console, bucket)
+    choose(console, "Actions for a", "Rename")
+    console.fill("New name", "b")
+    console.click("Rename")
+    console.expect_text("the source changed")
+    assert bucket.s3.head_object(**source)["Metadata"] == {"edited": "yes"}

@@ -158,3 +158,20 @@ def test_folder_and_upload_links_outlive_sign_out_until_revoked(server, console,
     console.submit("Revoke")
     recipient.page.goto(folder_link)
     recipient.expect_text("This link does not work")
+
+
+def test_upload_whose_response_is_lost_is_no_conflict(server, console, tmp_path):
+    bucket, lost = Bucket(server), []
+    (tmp_path / "note").write_bytes(b"text")
+
+    def lose_first_response(route):
+        if route.request.method != "PUT" or lost:
+            return route.continue_()
+        lost.append(bucket.put("note", b"text"))
+        return route.abort()
+
+    console.page.route(re.compile("key=note"), lose_first_response)
+    browse(console, bucket)
+    upload(console, tmp_path / "note")
+    console.expect_text("Uploaded 1 file")
+    assert lost

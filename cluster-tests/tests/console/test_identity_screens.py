@@ -1,6 +1,7 @@
 """Users, groups, policies and access keys in the browser. Effects are checked through S3."""
 
 import json
+import re
 import urllib.parse
 
 import pytest
@@ -225,7 +226,12 @@ def test_editing_policies_keeps_the_changes_of_another_administrator(server, con
     console.goto(f"/identity/users?name={user}")
     console.click("Edit policies")
     console.click("diagnostics", "checkbox")
-    admin(server).policy_set("readonly", user=user)
+
+    def change_before_the_write(route):
+        admin(server).policy_set("readonly", user=user)
+        route.continue_()
+
+    console.page.route(re.compile("policy/attach|set-user-or-group-policy"), change_before_the_write)
     console.submit("Save")
     assert json.loads(admin(server).user_info(user))["policyName"] == "diagnostics,readonly"
 

@@ -33,7 +33,7 @@ export function pickHeaders({ headers }: ObjectHead, prefixes: string[]): Record
 }
 
 /**
- * Copies an object with its metadata, tags and storage class, and returns the source's ETag.
+ * Copies an object with its metadata, tags and storage class, and describes the source.
  *
  * Within a bucket, an SSE-KMS object keeps its key. Rejects with status 412 if the source changes,
  * or if the target exists and `overwrite` is not set.
@@ -42,7 +42,7 @@ export async function copyObject(
   source: ObjectRef,
   target: ObjectRef,
   { overwrite, keepsAcl, signal }: { overwrite: boolean; keepsAcl: boolean; signal?: AbortSignal },
-): Promise<string> {
+): Promise<ObjectHead> {
   const head = await headObject(source, signal);
   const keepsKey = source.bucket === target.bucket && head.headers[ENCRYPTION_HEADER] === "aws:kms";
   const storage = pickHeaders(
@@ -53,7 +53,7 @@ export async function copyObject(
     storage["x-amz-acl"] = "public-read";
   const condition = overwrite ? undefined : { "If-None-Match": "*" };
   await writeCopy(source, head, target, { storage, condition, signal });
-  return head.etag;
+  return head;
 }
 
 interface CopyOptions {

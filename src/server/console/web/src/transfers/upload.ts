@@ -31,6 +31,7 @@ export class Upload {
   sentBytes = 0;
   uploadId?: string;
   private parts: Part[] = [];
+  private hasLostResponse = false;
 
   constructor(
     readonly file: File,
@@ -54,7 +55,12 @@ export class Upload {
     const condition = this.overwrite ? undefined : { "If-None-Match": "*" };
     const contentType = { "Content-Type": file.type || "application/octet-stream" };
     if (file.size < MULTIPART_THRESHOLD_BYTES) {
-      await this.put(file, { headers: { ...contentType, ...condition } }, signal);
+      try {
+        await this.put(file, { headers: { ...contentType, ...condition } }, signal);
+      } catch (error) {
+        if (!(hasStatus(error, 412) && (await this.isStored(signal)))) throw error;
+        this.sentBytes = file.size;
+      }
       return;
     }
 
@@ -72,6 +78,20 @@ export class Upload {
       if (hasStatus(error, 404)) this.dropMultipart();
       throw error;
     }
+  }
+
+  /** Returns whether an attempt whose response was lost has stored the file. */
+  private async isStored(signal: AbortSignal): Promise<boolean> {
+    if (!this.hasLostResponse) return false;
+    const { file, target } = this;
+    const stored = await headObject(target, signal).catch(() => undefined);
+    if (!stored) return false;
+    const { matchesFile } = await import("./verify");
+    return matchesFile(
+      { partNumber: 1, start: 0, end: file.size, etag: stored.etag },
+      file,
+      signal,
+    );
   }
 
   /** Frees the parts that were already sent. */
@@ -154,6 +174,7 @@ export class Upload {
         return etag;
       } catch (error) {
         onProgress(0);
+        this.hasLostResponse ||= error instanceof ApiError && error.transient;
         // Browsers report an unreadable file as a network error.
         if (hasStatus(error, 0)) await checkReadable(body);
         throw error;

@@ -1,6 +1,7 @@
 /** The admin routes that several identity screens use. */
 
 import { admin } from "../../api/client";
+import { ApiError } from "../../api/error";
 import type { AccessKeyInfo, AddServiceAccountRequest } from "../../api/schema";
 
 /** Splits a comma-separated list of policies. */
@@ -43,18 +44,29 @@ export function setPolicies(kind: "user" | "group", name: string, policies: stri
   return admin("PUT", "set-user-or-group-policy", { query });
 }
 
-/** Applies a change to the current policies, which may differ from those that the page shows. */
+/**
+ * Applies a change to the current policies, which may differ from those that the page shows.
+ *
+ * Between the two steps, the Deny statements of both the old and the new policies apply.
+ */
 export async function changePolicies(
   kind: "user" | "group",
   name: string,
   { added, removed }: { added: string[]; removed: string[] },
 ) {
-  const current =
-    kind === "user"
-      ? (await admin("GET", "user-info", { query: { accessKey: name } })).policyName
-      : (await admin("GET", "group", { query: { group: name } })).policy;
-  const kept = splitNames(current).filter((policy) => !removed.includes(policy));
-  return setPolicies(kind, name, [...new Set([...kept, ...added])]);
+  const realm = realmOf(name) === "ldap" ? "ldap" : "builtin";
+  for (const [verb, policies] of [
+    ["attach", added],
+    ["detach", removed],
+  ] as const) {
+    if (policies.length === 0) continue;
+    try {
+      await admin("POST", `idp/${realm}/policy/${verb}`, { json: { policies, [kind]: name } });
+    } catch (error) {
+      if (!(error instanceof ApiError && error.code === "XMinioAdminPolicyChangeAlreadyApplied"))
+        throw error;
+    }
+  }
 }
 
 /** Adds members to a group, and creates it if necessary. */

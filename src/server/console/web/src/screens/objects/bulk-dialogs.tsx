@@ -163,13 +163,19 @@ function planCopy(selection: Selection, type: "copy" | "move", destination: Dest
     const source = singleObject(selection);
     if (!source) return run(buildRequests(selection, { type, destination }));
     try {
-      const etag = await copyObject(
+      const head = await copyObject(
         source,
         { bucket, key: targetKey(source.key) },
         { overwrite, keepsAcl: type === "move" && bucket === source.bucket, signal },
       );
-      if (type === "move")
-        await s3("DELETE", { ...source, headers: { "If-Match": etag }, action: "s3:DeleteObject" });
+      if (type === "move") {
+        // An edit of the metadata keeps the ETag.
+        const headers = {
+          "If-Match": head.etag,
+          "x-amz-if-match-last-modified-time": head.headers["last-modified"] ?? "",
+        };
+        await s3("DELETE", { ...source, headers, action: "s3:DeleteObject" });
+      }
     } catch (error) {
       if (!hasStatus(error, 412)) throw error;
       throw new Error(
@@ -182,6 +188,7 @@ function planCopy(selection: Selection, type: "copy" | "move", destination: Dest
     command(
       type === "move" ? "mv" : "cp",
       kind === "folder" && "--recursive",
+      !overwrite && "--no-clobber",
       cliPath(selection.bucket, key),
       cliPath(bucket, targetKey(key)),
     ),
