@@ -5,6 +5,7 @@ import re
 
 from harness import PASSWORD, SECRET, USER, Server, assert_equal, assert_error
 from harness.migration import Migration, assert_found, changes, populate
+from harness.s3 import list_keys
 from harness.scenarios.migration import (
     bucket_names,
     check_after_cutover,
@@ -97,3 +98,32 @@ def test_source_gets_no_control_of_a_target_with_other_users():
             assert_error(code, new.client(SECRET, user).put_object, Bucket=bucket, Key="k")
         migration.migrate("--trust-admins")
         new.client(SECRET, "root-key").put_object(Bucket=bucket, Key="k")
+
+
+def test_pass_after_an_obstacle_copies_what_was_missing_but_not_what_clients_deleted():
+    with Server(1) as old, Server(1) as new:
+        migration = Migration(old, new)
+        migration("admin", "kms", "key", "create", "old", "tenant")
+        migration("mb", "old/docs")
+        migration("pipe", "old/docs/blocked", "--enc-kms", "old/docs=tenant", stdin=b"data")
+        for key in "deleted", "kept":
+            migration("pipe", f"old/docs/{key}", stdin=b"data")
+        migration.migrate(code=1)
+        migration("rm", "new/docs/deleted")
+        migration("admin", "kms", "key", "create", "new", "tenant")
+        migration.migrate("--merge")
+        assert_equal(list_keys(new.client(), "docs"), ["blocked", "kept"])
+
+
+def test_pass_keeps_what_a_second_source_has_merged_into_its_bucket():
+    with Server(1) as one, Server(1) as other, Server(1) as new:
+        first, second = Migration(one, new), Migration(other, new)
+        for migration, key in (first, "first"), (second, "second"):
+            migration("mb", "old/docs")
+            migration("pipe", f"old/docs/{key}", stdin=b"data")
+        first.migrate("--presync")
+        second.migrate("--merge")
+        assert_found(first.migrate(code=1)[1], "Add --merge")
+        first("pipe", "old/docs/third", stdin=b"data")
+        first.migrate("--merge")
+        assert_equal(list_keys(new.client(), "docs"), ["first", "second", "third"])

@@ -126,6 +126,22 @@ def test_hidden_keys_follow_deletions_and_may_have_backslashes(migration):
     assert_equal(list_keys(migration.new.client(), bucket), ["a", "a\\x", "a\\x/y", "d\\/e1", "d\\/e2", "d\\/e2/f/g"])
 
 
+def test_hidden_key_from_the_last_second_of_a_final_pass_is_copied_once(migration):
+    old, new, bucket = migration.old, migration.new.client(), migration.old.bucket()
+
+    def put(key, millis):
+        headers = {"x-minio-source-mtime": PAST.replace("Z", f".{millis}Z")}
+        assert_equal(old.signed_request("PUT", f"/{bucket}/{key}", b"data", headers)[0], 200)
+
+    put("a", 100)
+    put("a/deleted", 200)
+    migration.migrate()
+    new.delete_object(Bucket=bucket, Key="a/deleted")
+    put("a/late", 900)
+    migration.migrate("--merge")
+    assert_equal(list_keys(new, bucket), ["a", "a/late"])
+
+
 def test_reimported_key_and_unusual_attributes_carry_over(migration):
     old, s3 = migration.old, migration.old.client()
     bucket = versioned_bucket(old, s3)

@@ -1,10 +1,11 @@
 //! What earlier passes did to a bucket, and which removals that allows (decision 0076). This module
 //! is pure.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use s3_client::ListedVersion;
 use serde::{Deserialize, Serialize};
+use sha2::{Digest, Sha256};
 
 use crate::context::{Options, OwnData};
 
@@ -35,6 +36,11 @@ pub(crate) struct History {
     pub(crate) listed_ms: u64,
     /// The target had all versions up to this one. If it lacks one now, it has deleted that.
     pub(crate) verified_ms: Option<u64>,
+    /// The exceptions to that: [`fingerprint`]s of versions, and of keys with all their versions.
+    pub(crate) uncopied: BTreeSet<u64>,
+    /// The fingerprints of the hidden versions from the second of `verified_ms` that the target had.
+    /// The source reports their times in whole seconds.
+    pub(crate) last_hidden: BTreeSet<u64>,
     /// The target's versions up to this one are not its own, although they are not marked.
     pub(crate) shared_ms: Option<u64>,
     /// Whether the bucket is still being copied in the other direction.
@@ -47,7 +53,28 @@ pub(crate) struct History {
     pub(crate) suspended: BTreeMap<String, String>,
 }
 
+/// Identifies a version, or a whole key, in little space.
+pub(crate) fn fingerprint(key: &str, id: Option<&str>) -> u64 {
+    let digest = Sha256::digest(format!("{} {key}", id.unwrap_or_default()));
+    digest.first_chunk().copied().map_or(0, u64::from_be_bytes)
+}
+
 impl History {
+    /// Returns whether a final pass has found a version of the source on the target.
+    pub(crate) fn was_copied(&self, version: &ListedVersion, is_hidden: bool) -> bool {
+        let Some(verified_ms) = self.verified_ms else {
+            return false;
+        };
+        let own = fingerprint(&version.key, Some(&version.id));
+        let modified_ms = version.modified.as_millis();
+        if is_hidden && modified_ms / 1000 == verified_ms / 1000 {
+            return self.last_hidden.contains(&own);
+        }
+        modified_ms <= verified_ms
+            && !self.uncopied.contains(&own)
+            && !self.uncopied.contains(&fingerprint(&version.key, None))
+    }
+
     /// Returns the record for the opposite direction.
     pub(crate) fn reverse(self) -> Self {
         let Some(seal) = self.seal else {

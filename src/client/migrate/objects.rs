@@ -23,11 +23,13 @@ use self::hidden::PatternBuilder;
 use self::listing::{KeyVersions, MergedListing, Versions, list_key};
 use self::release::{batch_share, is_locked};
 use crate::context::{Context, Mode, OwnData};
-use crate::history::{History, Hold};
+use crate::history::{History, Hold, fingerprint};
 use crate::report::{FindingKind, Phase};
 
 /// How many hidden keys of a bucket are migrated.
 const HIDDEN_KEYS_MAX: usize = 100_000;
+/// How many versions that a final pass could not copy are recorded per bucket.
+const UNCOPIED_MAX: usize = 10_000;
 /// How many of the target's own versions are named per bucket.
 const OWN_VERSIONS_NAMED_MAX: u64 = 10;
 /// How often a move lists a bucket. A client could keep writing empty objects to it.
@@ -60,6 +62,12 @@ pub(crate) struct Tally {
     pub(crate) has_imports: bool,
     /// Whether the verification found versions missing, or could not finish.
     pub(crate) is_incomplete: bool,
+    /// See [`History::uncopied`].
+    pub(crate) uncopied: BTreeSet<u64>,
+    /// Whether the target may lack other versions too.
+    pub(crate) has_unknown_gaps: bool,
+    /// The modification time in Unix seconds, and the fingerprint, of each hidden version.
+    pub(crate) hidden_versions: BTreeSet<(u64, u64)>,
     /// The number of versions that the target's own clients wrote.
     pub(crate) own_versions: u64,
     /// The master keys of the SSE-KMS versions to copy.
@@ -168,6 +176,18 @@ impl Bucket {
         Ok(())
     }
 
+    /// Notes that a later pass must copy a version, or all versions of a key, if the target lacks it.
+    fn note_uncopied(&self, phase: Phase, key: &str, id: Option<&str>) {
+        let mut tally = self.tally.lock();
+        match phase {
+            Phase::Verify if tally.uncopied.len() < UNCOPIED_MAX => {
+                tally.uncopied.insert(fingerprint(key, id));
+            }
+            Phase::Verify => tally.has_unknown_gaps = true,
+            _ => {}
+        }
+    }
+
     fn report_bucket(&self, kind: FindingKind, message: impl Display) {
         self.context
             .reporter
@@ -248,8 +268,14 @@ impl Bucket {
                                current version is copied. For the others, remove all versions of \
                                that object from the source, and migrate again";
                 self.report_obstacle(phase, (key, None), message);
+                self.note_uncopied(phase, key, None);
             }
             target.retain(|version| version.id == current.id);
+            let hidden = (
+                current.modified.as_secs(),
+                fingerprint(key, Some(&current.id)),
+            );
+            self.tally.lock().hidden_versions.insert(hidden);
             source.push(current);
         }
         self.resolve_key(phase, key, self.diff(phase, &source, &target))

@@ -17,7 +17,7 @@ use crate::objects::Bucket;
 use crate::report::{FindingKind, Phase, Reporter};
 use crate::settings::{Settings, Stage, resume_source, suspend_source};
 use crate::site::SiteInfo;
-use crate::state::{STATE_BUCKET, State, create_bucket};
+use crate::state::{STATE_BUCKET, State, create_bucket, disown_in_other_records};
 
 /// How many buckets are listed concurrently. They share the workers.
 const CONCURRENT_BUCKETS: usize = 4;
@@ -184,8 +184,16 @@ impl Pass {
             let tally = bucket.tally.lock();
             history.seal = history.seal.max(Some(Seal::Final));
             history.is_complete = !tally.is_incomplete;
-            let is_equal = history.is_complete && !tally.has_obstacles;
-            history.verified_ms = is_equal.then_some(history.listed_ms.min(self.started_ms));
+            if tally.has_unknown_gaps {
+                continue;
+            }
+            let verified_ms = history.listed_ms.min(self.started_ms);
+            history.verified_ms = Some(verified_ms);
+            history.uncopied.clone_from(&tally.uncopied);
+            let last = tally.hidden_versions.iter().filter(|(secs, version)| {
+                *secs == verified_ms / 1000 && !tally.uncopied.contains(version)
+            });
+            history.last_hidden = last.map(|(_, version)| *version).collect();
         }
         self.state.save(&self.context).await
     }
@@ -221,6 +229,12 @@ impl Pass {
             self.state.add_bucket(&bucket.name);
         }
         self.record_histories().await?;
+        let written = self
+            .buckets
+            .iter()
+            .filter(|bucket| bucket.tally.lock().writes > 0);
+        let written = BTreeSet::from_iter(written.map(|bucket| bucket.name.clone()));
+        disown_in_other_records(context, &written).await?;
         let mut paused = BTreeSet::new();
         for bucket in &self.buckets {
             if !bucket.existed {
@@ -307,6 +321,7 @@ impl Pass {
                 // Without a complete scan, the target's own data could go unnoticed.
                 Err(error @ Error::Api(_)) if phase != Phase::Scan => {
                     bucket.tally.lock().is_incomplete = true;
+                    bucket.tally.lock().has_unknown_gaps |= phase == Phase::Verify;
                     let kind = match phase {
                         Phase::Verify => FindingKind::Difference,
                         _ => FindingKind::Failure,

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use auth::decrypt_payload;
 use http::Method;
-use s3_client::{ApiRequest, Error, S3Client, encrypt_request};
+use s3_client::{ApiRequest, Error, ListKind, ListQuery, S3Client, encrypt_request, set_header};
 use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 
@@ -72,6 +72,42 @@ async fn fetch(
         response.header("etag").to_owned(),
         json.and_then(|json| serde_json::from_slice(&json).ok()),
     )))
+}
+
+fn store_request(client: &S3Client, source_id: &str, record: &Record) -> Result<ApiRequest, Error> {
+    let json = serde_json::json!(record).to_string();
+    let body = encrypt_request(client.require_secret()?, json.as_bytes())?;
+    Ok(ApiRequest::new(Method::PUT, STATE_BUCKET, source_id).body(body))
+}
+
+/// Records for all other sources that `buckets` are about to receive versions from this one. Their
+/// passes would otherwise take those for versions that they have copied and since deleted.
+pub(crate) async fn disown_in_other_records(
+    context: &Context,
+    buckets: &BTreeSet<String>,
+) -> Result<(), Error> {
+    let client = &context.target;
+    let mut next = Some(ListQuery::new(ListKind::Objects, "")).filter(|_| !buckets.is_empty());
+    while let Some(query) = next {
+        let page = match client.list_page(STATE_BUCKET, &query).await {
+            Err(error) if error.is_not_found() => break,
+            page => page?,
+        };
+        for entry in &page.entries {
+            let id = &entry.version.key;
+            if *id != context.source_id
+                && let Some((etag, Some(mut record))) = fetch(client, id).await?
+                && !record.buckets.is_disjoint(buckets)
+            {
+                record.buckets.retain(|name| !buckets.contains(name));
+                let mut request = store_request(client, id, &record)?;
+                set_header(&mut request.headers, "if-match", &etag)?;
+                client.send(&request).await?;
+            }
+        }
+        next = page.next;
+    }
+    Ok(())
 }
 
 impl Context {
@@ -205,12 +241,10 @@ impl State {
         {
             return Ok(());
         }
-        let json = serde_json::json!(self.current).to_string();
-        let body = encrypt_request(context.target.require_secret()?, json.as_bytes())?;
+        let request = store_request(&context.target, &context.source_id, &self.current)?;
         create_bucket(&context.target, STATE_BUCKET, false).await?;
-        let request = ApiRequest::new(Method::PUT, STATE_BUCKET, &context.source_id);
         context.check_record_unchanged().await?;
-        let response = context.target.send(&request.body(body)).await?;
+        let response = context.target.send(&request).await?;
         *context.record_etag.lock() = response.header("etag").to_owned();
         self.stored = Some(self.current.clone());
         Ok(())

@@ -38,6 +38,7 @@ impl Bucket {
                 let message =
                     "is omitted from the listing of the source, which may lack other keys too";
                 self.report_obstacle(phase, subject(copy), message);
+                self.tally.lock().has_unknown_gaps = true;
             }
             return Ok(());
         }

@@ -9,6 +9,7 @@ use super::Bucket;
 use super::diff::{Delta, is_weaker};
 use super::transfer::KeyPair;
 use crate::context::{Mode, OwnData};
+use crate::history::fingerprint;
 use crate::report::{FindingKind, Phase};
 
 /// A key, and a version ID if a finding is about one version.
@@ -53,6 +54,7 @@ impl Bucket {
                     let message = "its versions are in another order on the target. Remove them \
                                    there, and migrate again";
                     self.report_obstacle(phase, (key, None), message);
+                    self.note_uncopied(phase, key, None);
                     continue;
                 }
             };
@@ -76,6 +78,7 @@ impl Bucket {
         if error.is_retryable() {
             self.context.check_reachable().await?;
         }
+        self.note_uncopied(phase, subject.0, subject.1);
         let prefix = format!("{}/", self.context.source.name());
         let is_outdated = matches!(&error, Error::Api(error)
             if matches!(error.status, 404 | 412) && error.resource.starts_with(&prefix));
@@ -102,6 +105,7 @@ impl Bucket {
                 subject(version),
                 format_args!("does not carry over: {obstacle}"),
             );
+            self.note_uncopied(phase, &version.key, Some(&version.id));
             return Ok(());
         }
         // MinIO stores a key below another object, but does not list it.
@@ -119,6 +123,7 @@ impl Bucket {
             let message = "was written to the source after the move, and would replace the only copy \
                            of the moved object. Delete one of the two";
             self.report_obstacle(phase, subject(version), message);
+            self.note_uncopied(phase, &version.key, Some(&version.id));
             return Ok(());
         }
         if self.was_deleted_on_target(version, stale) {
@@ -147,8 +152,13 @@ impl Bucket {
         version: &ListedVersion,
         stale: Option<&ListedVersion>,
     ) -> bool {
+        let hidden = (
+            version.modified.as_secs(),
+            fingerprint(&version.key, Some(&version.id)),
+        );
+        let is_hidden = self.tally.lock().hidden_versions.contains(&hidden);
         stale.is_none()
-            && Some(version.modified.as_millis()) <= self.history.verified_ms
+            && self.history.was_copied(version, is_hidden)
             && self.context.options.own_data != OwnData::Overwrite
     }
 
@@ -190,6 +200,7 @@ impl Bucket {
             }
             Phase::Verify => {
                 self.tally.lock().is_incomplete = true;
+                self.note_uncopied(phase, &version.key, Some(&version.id));
                 let message = match stale {
                     Some(_) => "has another time, size or ETag on the target",
                     None => "is missing on the target",
@@ -249,6 +260,7 @@ impl Bucket {
         {
             let message = "has other data on the target. Remove it there, and migrate again";
             self.report_obstacle(phase, subject(copy), message);
+            self.note_uncopied(phase, &copy.key, Some(&copy.id));
         }
         Ok(())
     }
