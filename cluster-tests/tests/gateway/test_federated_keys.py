@@ -129,3 +129,16 @@ def test_ldap_user_shares_for_a_year_and_is_explained_by_login_name(server):
     assert gateway.get(f"s/{token}").content == b"shared"
     output = client(server)("admin", "access", "explain", f"mycluster1/{bucket}/ann/k", "s3:GetObject", "--user", "ann")
     assert output.startswith(f"Allowed by statement 1 of policy {home}.")
+
+
+def test_oidc_key_and_link_are_rejected_while_their_provider_is_disabled(server):
+    bucket, gateway = server.bucket(), sign_in(server, sub="id-9", policy="readwrite")
+    _, s3 = create_key(server, gateway)
+    s3.put_object(Bucket=bucket, Key="k", Body=b"shared")
+    token = succeed(request_link(gateway, bucket, "k", WEEK)).json()["token"]
+    admin(server).config_set("identity_openid", {"enable": "off"})
+    try:
+        assert_error("InvalidAccessKeyId", s3.get_object, Bucket=bucket, Key="k")
+        assert not gateway.get(f"s/{token}").ok
+    finally:
+        admin(server).config_set("identity_openid", {"enable": "on"})

@@ -9,7 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from botocore.exceptions import ClientError
 
-from harness import PASSWORD, SECRET, Server, assert_equal, assert_error, wait_until
+from harness import MIB, PASSWORD, SECRET, Server, assert_equal, assert_error, wait_until
 from harness.advisor import wait_for_findings
 from harness.cluster.lab import Lab
 from harness.encryption import connect, new_tls_server, sse_c_params
@@ -108,6 +108,23 @@ def test_deletions_that_clients_retry_during_a_switch_reach_the_former_primary(p
     assert_equal(switch.communicate(timeout=120)[1], b"")
     sites.wait_complete("a")
     assert_equal([list_keys(old, bucket) for bucket in buckets], [[]] * 3)
+
+
+def test_standby_is_not_complete_while_it_has_a_version_that_was_discarded_as_damaged(pair):
+    primary, _, sites = pair
+    s3 = primary.client()
+    bucket = versioned_bucket(primary, s3)
+    for data in b"small", bytes(MIB):
+        s3.put_object(Bucket=bucket, Key="k", Body=data)
+    sites.add_standby("a", "b")
+    sites.wait_complete("b")
+    primary.stop()
+    (shard,) = (path for path in (primary.drives[0] / "shards").rglob("*") if path.is_file())
+    shard.unlink()
+    primary.start()
+    sites("admin", "damage", "revert", f"a/{bucket}/k")
+    code, output, _ = sites.run("standby", "status", "--wait", "a")
+    assert code == 1 and b"may have versions that the primary lacks" in output, output
 
 
 def test_bucket_that_only_the_standby_has_is_reported_until_it_is_discarded(pair):

@@ -1,8 +1,9 @@
 //! Lists, reverts and deletes lost and undecidable object versions.
 
-use admin_api::response::{AdminResponse, format_time, json_response};
+use admin_api::response::{AdminResponse, format_time, json_response, map_propose_error};
 use admin_api::{AdminContext, DamageFilter, DamageOp, DamageTarget, invalid_argument};
 use admin_types::damage::{DamageEntry, DamageList, VersionSummary};
+use cluster_state::{BucketSetting, Command, ReplicationChange};
 use s3_types::{ErrorCode, S3Error};
 use store::{DamageKind, DamagedVersion, HealDepth, Resolution};
 use types::{BucketId, ObjectKey, RecordHeader, RecordKind};
@@ -109,10 +110,39 @@ async fn resolve(
         revert_to: damaged.previous.filter(|_| revert),
         now: admin.node.cluster_state.now(),
     };
+    // A resolution queues nothing for replication, so a replica of the version stays.
+    let stored = ctx.state.buckets.get(target.bucket.as_str());
+    let replication = stored.and_then(|stored| stored.replication.as_ref());
+    let propose = async |change| {
+        let name = target.bucket.to_string();
+        let setting = BucketSetting::Replication(change);
+        let command = Command::SetBucketSetting {
+            name: name.clone(),
+            setting,
+        };
+        admin
+            .node
+            .cluster_state
+            .propose(command.for_bucket(&name, bucket))
+            .await
+    };
+    if let Some(standby) = replication.and_then(|replication| replication.standby.as_ref()) {
+        let recorded = propose(ReplicationChange::RecordMissedDeletion(standby.id)).await;
+        recorded.map_err(|error| map_propose_error(&error))?;
+    }
+    let now_ms = resolution.now.as_millis();
     healer
         .resolve_damage(bucket, key, resolution)
         .await
         .map_err(unavailable)?;
+    let remotes = replication
+        .iter()
+        .flat_map(|replication| replication.all_targets());
+    for target in Vec::from_iter(remotes.filter(|_| revert).map(|remote| remote.id)) {
+        if let Err(error) = propose(ReplicationChange::RequestScan { target, now_ms }).await {
+            tracing::warn!(%error, "failed to request a replication scan after a revert; start a resync");
+        }
+    }
     tracing::warn!(
         object = format!("{}/{}", target.bucket, key.as_str()),
         version = %damaged.header.version,
