@@ -10,8 +10,8 @@ Superseded records, which drives remove lazily, are counted separately. Prints u
 (with --all, every record), other damage, orphaned files and the totals. Damage includes wrong usage
 counters, and records outside their row that no move explains.
 
-Object names are encrypted. The cluster secret is read from SARSEN_CLUSTER_SECRET, SARSEN_STATE_DIR
-or the shares on the given drives.
+Object names are encrypted. The cluster secret is read from SARSEN_CLUSTER_SECRET, SARSEN_STATE_DIR,
+~/.sarsen/nodes or the shares on the given drives, which usually need SARSEN_ROOT_PASSWORD.
 
 Exit code: 0 if all records are healthy and nothing is damaged, 1 otherwise, 2 for a usage error.
 
@@ -21,6 +21,7 @@ MB/s without.
 
 import argparse
 import contextlib
+import glob
 import json
 import os
 import stat
@@ -29,6 +30,7 @@ import uuid
 from collections import Counter, defaultdict
 
 from cryptography.hazmat.primitives.ciphers import Cipher, algorithms, modes
+from cryptography.hazmat.primitives.kdf.argon2 import Argon2id
 
 # --- BLAKE3 and CRC-64/NVME ---------------------------------------------------------------------
 
@@ -210,7 +212,12 @@ def invert(data):
 
 # --- The cluster secret (src/cluster/cluster-state/secret.rs) -------------------------------------------
 
-SHARE_LEN = 51
+SHARE_LEN, SHARE_HEADER_LEN, COPY_ID_LEN = 51, 19, 17
+# The checksum context and the entry length of each file with shares.
+SHARE_FILES = {
+    "sarsen.share": ("sarsen shares v1", SHARE_LEN),
+    "sarsen.secret": ("sarsen secret copies v1", COPY_ID_LEN + SHARE_HEADER_LEN + SHARE_LEN),
+}
 
 
 def multiply(a, b):
@@ -233,29 +240,77 @@ def combine(points):
     return secret
 
 
-def read_shares(path):
+def read_shares(path, name):
+    context, length = SHARE_FILES[name]
     deployment = uuid.UUID(read_identity(path)["deployment"]).bytes
-    content = read_file(os.path.join(path, "sarsen.share"))
-    if derive_key("sarsen shares v1", deployment + content[:-32]) != content[-32:]:
-        raise Damaged("sarsen.share is damaged")
-    return [content[offset : offset + SHARE_LEN] for offset in range(0, len(content) - 32, SHARE_LEN)]
+    content = read_file(os.path.join(path, name))
+    if derive_key(context, deployment + content[:-32]) != content[-32:]:
+        raise Damaged(f"{name} is damaged")
+    return [content[offset : offset + length] for offset in range(0, len(content) - 32, length)]
+
+
+def combine_shares(entries):
+    """Combines entries that end with a share and agree before it. Returns each such prefix with its value."""
+    groups = defaultdict(dict)
+    for entry in entries:
+        share = entry[-SHARE_LEN:]
+        groups[entry[:-SHARE_LEN], share[1], share[3:SHARE_HEADER_LEN]][share[2]] = share[SHARE_HEADER_LEN:]
+    combined = []
+    for (prefix, threshold, check), points in groups.items():
+        value = combine(dict(list(points.items())[:threshold]))
+        if derive_key("sarsen 2026-11-23 cluster secret check v1", value)[:16] == check:
+            combined.append(prefix + value)
+    return combined
+
+
+def read_all_shares(paths, name):
+    shares = []
+    for path in paths:
+        with contextlib.suppress(Damaged, OSError):
+            shares += read_shares(path, name)
+    return shares
+
+
+def find_copies(paths):
+    """Returns each copy that `sarsen.secret` yields on these drives, as kind (1), salt (16) and value (32)."""
+    return combine_shares(combine_shares(read_all_shares(paths, "sarsen.secret")))
+
+
+def list_candidate_secrets(paths, variables):
+    directories = [glob.escape(variables["SARSEN_STATE_DIR"])] if "SARSEN_STATE_DIR" in variables else []
+    if "HOME" in variables:
+        directories.append(os.path.join(glob.escape(variables["HOME"]), ".sarsen/nodes/*/*"))
+    for directory in directories:
+        for file in glob.glob(os.path.join(directory, "cluster-secret")):
+            with contextlib.suppress(OSError, ValueError):
+                yield bytes.fromhex(read_file(file).decode())
+    yield from combine_shares(read_all_shares(paths, "sarsen.share"))
+    password = variables.get("SARSEN_ROOT_PASSWORD")
+    for copy in find_copies(paths):
+        is_encrypted, salt, value = copy[0], copy[1:COPY_ID_LEN], copy[COPY_ID_LEN:]
+        if not is_encrypted:
+            yield value
+        elif password:
+            key = Argon2id(salt=salt, length=32, iterations=3, lanes=1, memory_cost=65536).derive(password.encode())
+            yield bytes(a ^ b for a, b in zip(value, key))
+
+
+def key_material(identity, secret):
+    """Returns the input of a drive's keys, or None if it is encrypted with another secret."""
+    ids = uuid.UUID(identity["deployment"]).bytes + uuid.UUID(identity["drive"]).bytes
+    material = ids + derive_key("sarsen 2026-12-26 drives v1", secret or b"")
+    return material if derive_key("sarsen drive key check v2", material)[:16].hex() == identity["check"] else None
 
 
 def find_secret(paths, variables=os.environ):
     """Returns the cluster secret, or None if it is unavailable."""
     if "SARSEN_CLUSTER_SECRET" in variables:
         return bytes.fromhex(variables["SARSEN_CLUSTER_SECRET"])
-    if "SARSEN_STATE_DIR" in variables:
-        return bytes.fromhex(read_file(os.path.join(variables["SARSEN_STATE_DIR"], "cluster-secret")).decode())
-    groups = defaultdict(dict)
-    for path in paths:
-        with contextlib.suppress(Damaged, OSError):
-            for share in read_shares(path):
-                groups[share[1], share[3:19]][share[2]] = share[19:]
-    for (threshold, check), points in groups.items():
-        secret = combine(dict(list(points.items())[:threshold]))
-        if derive_key("sarsen 2026-11-23 cluster secret check v1", secret)[:16] == check:
-            return secret
+    for secret in list_candidate_secrets(paths, variables):
+        for path in paths:
+            with contextlib.suppress(Damaged, OSError, ValueError, KeyError):
+                if key_material(read_identity(path), secret):
+                    return secret
     return None
 
 
@@ -368,8 +423,9 @@ class Drive:
         if link := identity.get("metadata"):
             index = os.path.join(link["path"], identity["drive"])
         self.runs_dir = os.path.join(index, "runs")
-        if os.path.exists(os.path.join(path, "sarsen.share")):
-            self.guard("secret share", read_shares, path)
+        for name in SHARE_FILES:
+            if os.path.exists(os.path.join(path, name)):
+                self.guard("secret share", read_shares, path, name)
         self.table, self.tail = {}, {}
         manifest = self.read_manifest()
         if manifest:
@@ -397,8 +453,8 @@ class Drive:
         self.deployment = uuid.UUID(identity["deployment"]).bytes
         self.id = uuid.UUID(identity["drive"]).bytes
         self.number, self.is_standalone = identity["number"], identity["standalone"]
-        self.material = self.deployment + self.id + derive_key("sarsen 2026-12-26 drives v1", secret or b"")
-        if self.key("sarsen drive key check v2")[:16].hex() != identity["check"]:
+        self.material = key_material(identity, secret)
+        if not self.material:
             raise Damaged("the drive is encrypted and the cluster secret is unavailable")
         self.cipher = algorithms.AES(self.key("sarsen drive stream v2"))
 

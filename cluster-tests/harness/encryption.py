@@ -149,7 +149,7 @@ def read_extent(drives, record, extent):
 
 
 def open_drives(server):
-    secret = census.find_secret(server.drives, server.variables)
+    secret = census.find_secret(server.drives, server.secret_variables())
     return [census.Drive(str(drive), secret) for drive in server.drives]
 
 

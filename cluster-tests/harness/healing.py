@@ -24,7 +24,7 @@ def run_census(server, drives=None, code=0):
     """Runs the drive checker, which shares no code with the server. Returns its output lines."""
     result = subprocess.run(
         [sys.executable, ROOT / "scripts/census", *(drives or server.drives)],
-        env={**os.environ, **server.variables},
+        env={**os.environ, **server.secret_variables()},
         stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         text=True,

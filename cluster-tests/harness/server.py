@@ -150,6 +150,10 @@ class Server:
         except OSError:
             return False
 
+    def secret_variables(self):
+        """Returns the variables with which `scripts/census` finds the cluster secret."""
+        return {"HOME": str(self.home), "SARSEN_ROOT_PASSWORD": PASSWORD, **self.variables}
+
     def remove_records(self):
         """Removes what the server has recorded off its drives, as if they had moved to a new machine."""
         shutil.rmtree(self.home / ".sarsen/nodes", ignore_errors=True)

@@ -205,6 +205,9 @@ class ClusterEndpoint(Endpoint):
         self.drives = [drive for node in self.nodes for drive in node.drives]
         ROUND_ROBIN_HOSTS[self.host] = [(node.host, node.port) for node in self.nodes]
 
+    def secret_variables(self):
+        return {**self.nodes[0].secret_variables(), **self.variables}
+
     def keep_alive_client(self, **options):
         """Returns a client that reuses its connections, as most clients do."""
         return super().client(**options)

@@ -33,7 +33,8 @@ def test_quick_start_is_healthy_counts_its_disk_once_and_claims_no_protection():
     with Server(variables=PUBLIC_METRICS) as server:
         mc = client(server)
         wait_until("doctor succeeds", lambda: doctor(mc)[0] == 0, 90)
-        assert findings(server).keys() >= {"shared-disk", "plain-http", "secret-on-drives"}
+        assert findings(server).keys() >= {"shared-disk", "plain-http"}
+        assert "secret-on-drives" not in findings(server)
         assert "no protection against its failure" in doctor(mc)[1]
         for text in mc("admin", "info", ALIAS), server.log.read_text():
             assert "may fail, but not the disk that 4 drives share" in text
@@ -93,13 +94,11 @@ def test_findings_need_permission_and_reveal_no_secret():
         assert "webhook is offline" in text and "hunter2" not in text and "password" not in text
 
 
-def test_secret_is_reported_until_its_shares_are_removed(tmp_path):
-    with Server(1) as server:
+def test_secret_is_reported_until_it_has_a_place_off_the_drives(tmp_path):
+    with Server(1, variables={"HOME": "/dev/null"}) as server:
+        assert "secret-on-drives" in findings(server)
         server.stop()
         server.variables["SARSEN_STATE_DIR"] = str(tmp_path)
-        assert "secret-on-drives" in findings(server.start())
-        server.stop()
-        run(f"rm {server.drives[0]}/sarsen.share*")
         assert "secret-on-drives" not in findings(server.start())
 
 

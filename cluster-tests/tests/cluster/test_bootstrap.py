@@ -6,6 +6,7 @@ import time
 
 import pytest
 
+import census
 from harness import Server, assert_equal, wait_until
 from harness.cluster.clocks import HOUR
 from harness.cluster.lab import bind_mount_prefix, loopback
@@ -232,11 +233,9 @@ def test_bootstrap_uses_the_state_directory_secret_and_keeps_it_off_drives(plan)
         lab.kill()
         lab.start()
         assert_serving(lab, stored, "after a restart")
-        assert_equal(
-            [drive for drive in lab.front.drives if (drive / "sarsen.share").exists()],
-            [],
-            "drives that store a share of the cluster secret",
-        )
+        assert_equal(census.find_secret(lab.front.drives, {}), None, "the secret that the drives alone reveal")
+        found = census.find_secret(lab.front.drives, lab.nodes[0].root)
+        assert_equal(found, bytes.fromhex("5a" * 32), "the secret under the root password")
 
 
 @pytest.mark.min_nodes(3)

@@ -377,7 +377,7 @@ def test_node_starts_from_added_drives_when_those_in_its_arguments_have_failed(n
         layout.wait_until_online(node)
         layout.apply(node, "--force")
         layout.wait_until_settled(node)
-        wait_until("the new drives have shares", lambda: all((one / "sarsen.share").exists() for one in node.drives))
+        wait_until("the new drives have shares", lambda: all((one / "sarsen.secret").exists() for one in node.drives))
         node.kill()
         wipe_drive(failed)
         if source != "record":

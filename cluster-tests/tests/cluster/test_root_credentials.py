@@ -42,6 +42,7 @@ def test_root_rotation_applies_immediately_on_all_nodes(plan):
         node = lab.nodes[-1]
         node.kill()
         node.wipe()
+        node.remove_records()
         node.spawn()
         wait_for_warning(node, "a different root credential")
         node.kill()
@@ -69,6 +70,8 @@ def test_starting_node_does_not_send_the_secret_for_a_revoked_root():
             for node in (first, intruder):
                 node.kill()
             intruder.wipe()
+            for file in intruder.home.glob(".sarsen/nodes/*/*/cluster-secret"):
+                file.unlink()
             second.pause()
             offset = len(intruder.log.read_text())
             intruder.spawn()
@@ -94,6 +97,7 @@ def test_empty_node_with_the_new_root_waits_for_starting_peers():
         wait_until("root is rotated", lambda: rotate(second, ROOT, NEW)[0] == 204)
         lab.kill()
         empty.wipe()
+        empty.remove_records()
         empty.root = variables(NEW)
         lab.start(empty, first, second)
         assert_root_credential(lab, NEW, ROOT)

@@ -339,7 +339,7 @@ def docker_resource(kind, name):
         run("docker", kind, "rm", name)
 
 
-def test_state_volume_holds_the_secret_that_the_drives_require():
+def test_drives_need_the_state_volume_or_the_root_password():
     for user in "0", "54321":
         with docker_resource("volume", "data") as data, docker_resource("volume", "state") as state:
             drives = ["--user", user, "--volume", f"{data}:/data"]
@@ -355,7 +355,7 @@ def test_state_volume_holds_the_secret_that_the_drives_require():
                     "docker",
                     "run",
                     "--rm",
-                    *ROOT_CREDENTIAL,
+                    *("--env", "SARSEN_ROOT_USER=thief", "--env", "SARSEN_ROOT_PASSWORD=a-wrong-password"),
                     *drives,
                     "sarsen",
                     "timeout",
@@ -368,8 +368,9 @@ def test_state_volume_holds_the_secret_that_the_drives_require():
                 text=True,
             )
             assert "the cluster secret of this deployment is not in" in thief.stderr, thief
-            with Container(options=options) as container:
-                container.check_download("http://127.0.0.1:9000")
+            for variant in options, drives:
+                with Container(options=variant) as container:
+                    container.check_download("http://127.0.0.1:9000")
 
 
 def test_three_nodes_start_on_one_host():

@@ -31,7 +31,7 @@ TARGETS = {
     "log tail": "index/log/*.log",
     "segment header": "index/log/*.log",
     "identity": "**/sarsen.json",
-    "share": "sarsen.share*",
+    "share": "sarsen.secret*",
     "note": "sarsen.*",
     "shard": "shards/*/*",
 }

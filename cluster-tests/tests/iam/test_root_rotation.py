@@ -303,4 +303,4 @@ def test_backup_with_a_revoked_password_works_only_with_the_cluster_secret(varia
     with server:
         assert_equal(rotate(server, ROOT, (USER, "rotated-secret")), (204, ""), "result of the root rotation")
         assert_equal(back_up(SARSEN_CLUSTER_SECRET="5a" * 32), 1, "exit code with a wrong secret")
-        assert_equal(back_up(**server.variables), 0, "exit code in the node's environment")
+        assert_equal(back_up(HOME=str(server.home), **server.variables), 0, "exit code in the node's environment")

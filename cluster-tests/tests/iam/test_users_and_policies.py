@@ -204,10 +204,8 @@ def snapshot(server):
     name = b"raft/snapshot"
     entry = open_drives(server)[0].table.get(bytes(8) + b"\x09" + name)
     assert entry, "no snapshot was written"
-    record, key = (
-        entry[1:],
-        census.derive_key("sarsen 2026-11-23 ledger records v1", census.find_secret(server.drives, server.variables)),
-    )
+    secret = census.find_secret(server.drives, server.secret_variables())
+    record, key = entry[1:], census.derive_key("sarsen 2026-11-23 ledger records v1", secret)
     return (
         AES.new(key, AES.MODE_GCM, nonce=record[9:21])
         .update(name + record[:9])

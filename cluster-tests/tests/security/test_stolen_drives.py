@@ -3,20 +3,19 @@
 import subprocess
 import sys
 
-from harness import KIB, MIB, ROOT, Server, assert_equal, body, layout, wait_until
+from harness import KIB, MIB, PASSWORD, ROOT, Server, assert_equal, body, layout, wait_until
 from harness.encryption import assert_not_on_disk, assert_start_fails
 from harness.healing import PUBLIC_METRICS, run_census, wait_healed, wipe_drive
 from harness.layout import decommission
 from harness.objects import assert_bucket_contents, fill
 
-SHARE = "sarsen.share"
+SHARE = "sarsen.secret"
 
 
-def census_output(*drives):
-    """Returns the output of `scripts/census` when it has only these drives."""
-    return subprocess.run(
-        [sys.executable, ROOT / "scripts/census", "--all", *drives], capture_output=True, text=True
-    ).stdout
+def census_output(*drives, password=PASSWORD):
+    """Returns the output of `scripts/census` when it has only these drives and a root password."""
+    command = [sys.executable, ROOT / "scripts/census", "--all", *drives]
+    return subprocess.run(command, env={"SARSEN_ROOT_PASSWORD": password}, capture_output=True, text=True).stdout
 
 
 def write_canaries(s3, bucket, round_):
@@ -56,6 +55,11 @@ def test_drives_reveal_no_names_or_metadata():
             True,
             "census cannot recover the secret from one drive",
         )
+        assert_equal(
+            census_output(*server.drives, password="a-wrong-password").count("the cluster secret is unavailable"),
+            4,
+            "drives that census cannot decrypt without the root password",
+        )
         for key in ("in runs/kept 1024", "in the log/open"):
             assert_equal(
                 f"telltale/{key}" in census_output(*server.drives[:2]),
@@ -64,42 +68,26 @@ def test_drives_reveal_no_names_or_metadata():
             )
 
 
-def test_secret_moves_off_the_drives():
+def test_configured_secret_replaces_all_copies_on_the_drives():
     with Server(variables=dict(PUBLIC_METRICS)) as server:
         s3, bucket = server.client(), server.bucket()
         stored = fill(s3, bucket, 10)
         server.stop()
-        assert_equal(
-            "any 2 of which reveal it; set SARSEN_STATE_DIR" in server.log.read_text(),
-            True,
-            "the first start warns about secret shares on the drives",
-        )
-        state = server.home / "state"
-        server.variables["SARSEN_STATE_DIR"] = str(state)
-        server.start().stop()
-        assert_equal("remove sarsen.share" in server.log.read_text(), True, "the log advises removing the shares")
-        for drive in server.drives:
-            (drive / SHARE).unlink()
-        wipe_drive(server.drives[0])
-        server.start()
-        wait_healed(server)
-        assert_bucket_contents(s3, bucket, stored, "with the secret in the state directory")
-        server.stop()
-        run_census(server)
-        secret = (state / "cluster-secret").read_text()
+        [file] = server.home.glob(".sarsen/nodes/*/*/cluster-secret")
+        secret = file.read_text()
         assert_not_on_disk(server, bytes.fromhex(secret), secret.encode(), roots=server.drives)
-        assert_equal(
-            census_output(*server.drives).count("the cluster secret is unavailable"),
-            4,
-            "drives that census cannot decrypt when given all of them",
-        )
-        del server.variables["SARSEN_STATE_DIR"]
-        assert_start_fails(server, "the cluster secret of this deployment is not in the shares on the drives")
+        server.remove_records()
         server.variables["SARSEN_CLUSTER_SECRET"] = "5a" * 32
         assert_start_fails(server, "the cluster secret in SARSEN_CLUSTER_SECRET does not decrypt the drives")
         server.variables["SARSEN_CLUSTER_SECRET"] = secret
-        server.start()
+        wipe_drive(server.drives[0])
+        wait_healed(server.start())
         assert_bucket_contents(s3, bucket, stored, "with the secret in SARSEN_CLUSTER_SECRET")
+        server.stop()
+        run_census(server)
+        assert_equal([*server.home.rglob("cluster-secret*"), *server.home.rglob(f"{SHARE}*")], [], "stored copies")
+        del server.variables["SARSEN_CLUSTER_SECRET"]
+        assert_start_fails(server, "the drives hold no copy of it: set SARSEN_CLUSTER_SECRET")
 
 
 def test_damaged_or_foreign_shares_are_rewritten():
@@ -107,9 +95,9 @@ def test_damaged_or_foreign_shares_are_rewritten():
         s3, bucket = server.client(), server.bucket()
         stored = fill(s3, bucket, 5)
         server.stop()
+        server.remove_records()
         share_files = [drive / SHARE for drive in server.drives]
         original = [file.read_bytes() for file in share_files]
-        # This foreign share is enough to reconstruct a wrong secret.
         share_files[0].write_bytes((other.drives[0] / SHARE).read_bytes())
         share_files[1].write_bytes(original[1][:30] + bytes([original[1][30] ^ 1]) + original[1][31:])
         share_files[2].unlink()
@@ -141,5 +129,6 @@ def test_secret_shares_move_to_the_remaining_group_after_a_decommission():
             [(drive / SHARE).exists() for drive in server.drives], [False] * 8 + [True] * 3, "drives that store a share"
         )
         wipe_drive(server.drives[-1])
+        next(server.home.glob(".sarsen/nodes/*/*/cluster-secret")).unlink()
         server.start()
         assert_bucket_contents(s3, bucket, stored, "without the larger group and with one drive replaced")

@@ -126,6 +126,32 @@ impl Share {
     /// The encoded length in bytes.
     pub const LEN: usize = 3 + 16 + LEN;
 
+    /// The length of the part of the encoding that precedes the value.
+    pub const HEADER_LEN: usize = Self::LEN - LEN;
+
+    /// Returns the part of the encoding that precedes the value. It reveals nothing of the secret.
+    pub fn header(&self) -> [u8; Self::HEADER_LEN] {
+        let mut header = [0; Self::HEADER_LEN];
+        header.copy_from_slice(self.encode().split_at(Self::HEADER_LEN).0);
+        header
+    }
+
+    /// Returns the value, as a secret that can be split again.
+    pub fn value(&self) -> ClusterSecret {
+        ClusterSecret::from_bytes(self.y)
+    }
+
+    /// Reverses [`Self::header`] and [`Self::value`]. Returns `None` if the format is wrong.
+    pub fn from_parts(header: &[u8; Self::HEADER_LEN], value: &ClusterSecret) -> Option<Self> {
+        Self::decode(&[&header[..], value.bytes()].concat())
+    }
+
+    /// Returns the threshold and the zero-based index, modulo 255, of the share with this header.
+    pub fn position(header: &[u8; Self::HEADER_LEN]) -> (u8, u8) {
+        let [_, threshold, x, ..] = *header;
+        (threshold, x.wrapping_sub(1))
+    }
+
     /// Encodes the share for storage.
     pub fn encode(&self) -> Vec<u8> {
         [

@@ -51,6 +51,10 @@ pub struct NodeStatus {
     /// The numbers of its drives that it needs neither for the cluster state nor to start.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub released_drives: Vec<u16>,
+    /// Identifies the copies of the cluster secret of which it has stored its part. Opaque to this
+    /// crate.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub stored_secret: String,
     /// Its drives that must stay in place even if they are empty, each with cause and remedy.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub pinned_drives: Vec<(u16, String)>,

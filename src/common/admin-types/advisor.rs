@@ -243,7 +243,8 @@ checks! {
     PlainHttp, "plain-http", Notice,
         "Install a certificate or start with `--tls auto`, unless a proxy terminates TLS.";
     SecretOnDrives, "secret-on-drives", Notice,
-        "Set `SARSEN_STATE_DIR` to a directory on another disk, and back it up.";
+        "After an upgrade, run `sarsen admin update finalize`, which removes the unencrypted \
+         shares. Otherwise set `SARSEN_STATE_DIR` to a persistent directory off the drives.";
     ClusterStateFilling, "cluster-state-filling", Warning,
         "Remove unused buckets, policies and access keys.";
     CheckIncomplete, "check-incomplete", Warning,

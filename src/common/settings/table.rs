@@ -51,10 +51,10 @@ table! {
         ACCESS_KEY: String = text(), file();
         /// Deprecated synonym of `SARSEN_ROOT_PASSWORD`.
         SECRET_KEY: String = secret(), file();
-        /// Directory for the cluster secret and audit queues. If unset, both are stored on the
-        /// drives. It also records the deployment and Raft position, to detect [missing
-        /// mounts](../recover/missing-mounts.md) and outdated drives; if unset, these records are
-        /// under `~/.sarsen/nodes`.
+        /// Directory for the [cluster secret](../security/encryption.md#the-cluster-secret), audit
+        /// queues, and the records that detect [missing mounts](../recover/missing-mounts.md) and
+        /// outdated drives. If unset, audit queues are on the drives, and the rest is under
+        /// `~/.sarsen/nodes`.
         STATE_DIR: PathBuf = path();
         /// Same as `--metadata-dir`: a directory [on an SSD](../deploy/metadata-ssd.md) for the
         /// index and the Raft log.

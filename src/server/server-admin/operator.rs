@@ -143,9 +143,7 @@ impl RequestHandler {
                 let backup = self.node.cluster_state.back_up().await;
                 backup.map_err(|error| error.to_string())
             }
-            OperatorRequest::SecretLocation => {
-                Ok(self.node.topology.secret_location.backup_advice().into())
-            }
+            OperatorRequest::SecretLocation => Ok(self.node.topology.backup_advice().into()),
             OperatorRequest::RunningRelease => serde_json::to_vec(&RunningRelease::of(&self.node))
                 .map_err(|error| error.to_string()),
             OperatorRequest::RunningBinary => {

@@ -70,7 +70,9 @@ pub struct RemoteNode {
     pub cluster_secret: Option<SecretBytes>,
     /// The state directory, which holds the cluster secret if this machine is a node.
     pub state_dir: Option<PathBuf>,
-    /// The drive paths in the environment, which may hold shares of the cluster secret.
+    /// The home directory, which holds the state directory by default.
+    pub home_dir: Option<PathBuf>,
+    /// The drive paths in the environment, which identify the default state directory.
     pub drives: Vec<PathBuf>,
 }
 
@@ -182,6 +184,7 @@ fn remote_node(vars: &Variables, node: String) -> Result<RemoteNode, Error> {
         root,
         cluster_secret: cluster_secret(vars).ok().flatten(),
         state_dir: vars.optional(&general::STATE_DIR)?,
+        home_dir: vars.value_by_full_name("HOME").map(PathBuf::from),
     })
 }
 

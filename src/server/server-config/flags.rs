@@ -14,7 +14,7 @@ const SERVER_HELP: &str = "\
 Environment (MINIO_ is accepted in place of SARSEN_):
   SARSEN_ROOT_USER               Root access key
   SARSEN_ROOT_PASSWORD           Root secret key; a single node generates one if both are unset
-  SARSEN_STATE_DIR               Directory for the cluster secret; back it up [default: the drives]
+  SARSEN_STATE_DIR               Directory for the cluster secret [default: in ~/.sarsen/nodes]
   SARSEN_VOLUMES                 Drives, in place of the DIR arguments
   SARSEN_STORAGE_CLASS_STANDARD  Parity of new objects, such as EC:4
   SARSEN_API_ROOT_ACCESS         off rejects API requests by root [default: on]

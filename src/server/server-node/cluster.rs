@@ -38,6 +38,7 @@ mod relay;
 mod resolved_config;
 pub mod root_key;
 mod services;
+mod share_exchange;
 mod single_node;
 mod startup;
 

@@ -2,7 +2,6 @@
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use admin_types::events::TargetStatus;
@@ -16,7 +15,6 @@ use server_telemetry::health::{HealthView, RaftMargin};
 use server_telemetry::router::MonitoredNode;
 
 use crate::cluster::ServingStatus;
-use crate::drives::discovery::SecretLocation;
 use crate::fault_tolerance;
 use crate::local_node::{LayoutReport, LocalNode};
 use crate::node_faults::SLOW;
@@ -183,8 +181,7 @@ impl LocalNode {
                 jobs: self.job_facts(),
                 is_plain_http: self.certificates.is_none(),
                 certificate_expiry_s: self.certificate_expiry_s(),
-                has_secret_on_drives: self.topology.has_shares.load(Ordering::Relaxed)
-                    || matches!(self.topology.secret_location, SecretLocation::Shares),
+                has_secret_on_drives: self.topology.has_secret_on_drives(),
                 has_setup_failed,
                 layout,
                 ignored_acl_buckets: self

@@ -37,7 +37,8 @@ use server_node::cluster::{
     ClusterError, ClusterHandle, PeerAcceptor, StartedNode, StartupContext,
 };
 use server_node::drives::discovery::{
-    INSPECT_TIMEOUT, flush_bootstrap_files, maintain_bootstrap_files, remove_obsolete_metadata,
+    INSPECT_TIMEOUT, flush_bootstrap_files, maintain_bootstrap_files, maintain_secret_copies,
+    remove_obsolete_metadata,
 };
 use server_node::drives::drive_handle::is_online;
 use server_node::drives::reattach::DriveMonitor;
@@ -745,6 +746,10 @@ impl BackgroundTasks {
             Arc::clone(cluster_state),
             used,
         ));
+        tasks.spawn(maintain_secret_copies(
+            Arc::clone(topology),
+            Arc::clone(cluster_state),
+        ));
         tasks.spawn(remove_obsolete_metadata(
             Arc::clone(topology),
             Arc::clone(cluster_state),
@@ -887,7 +892,7 @@ fn announce(
         geometry: view.classes.standard,
         tolerance: fault_tolerance::nominal(node),
         drives_per_disk: drives_per_disk(&view.rows, &node.drive_reports()),
-        secret_location: node.topology.secret_location.backup_advice(),
+        secret_location: node.topology.backup_advice(),
         root_disabled: config.trust.root_disabled,
     };
     write_with_timeout(io::stdout(), render(config.output.banner, &info))?;

@@ -156,8 +156,8 @@ impl KmsOp {
 pub fn cached_kms_status(keyring: &Keyring) -> KeySourceStatus {
     let source = keyring.source();
     let last_error = keyring.health().last_error;
-    let advice = "Keys are protected by the cluster secret, which can be recovered from half of a node's \
-         drives unless SARSEN_STATE_DIR or SARSEN_CLUSTER_SECRET is set. A key server is safer.";
+    let advice = "Keys are protected by the cluster secret, which each node keeps in its state \
+         directory unless SARSEN_CLUSTER_SECRET is set. A key server is safer.";
     KeySourceStatus {
         status: state_label(last_error.as_ref()).to_owned(),
         endpoint: source.endpoints().join(","),

@@ -102,6 +102,7 @@ async fn adopt(
         root: root.clone(),
         cluster_secret: config.cluster_secret.clone(),
         state_dir: config.state_dir.clone(),
+        home_dir: config.home_dir.clone(),
         drives: drives
             .filter(|drive| drive.node == own_id)
             .map(|drive| drive.path.clone())

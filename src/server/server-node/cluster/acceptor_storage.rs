@@ -118,14 +118,20 @@ impl AcceptorStorage {
 
     /// Stores the decision on a best-effort basis. It is not a promise, and peers can send it
     /// again.
+    ///
+    /// A node that has not voted stores nothing: it is joining a running deployment, and the file
+    /// would let a thief of one drive guess the root password.
     pub(crate) fn save_decision(&mut self, decision: &BootstrapDecision) {
+        if self.state.promised.is_none() {
+            return;
+        }
         let _ = self.write(StoredState {
             decision: Some(decision.clone()),
             ..self.state.clone()
         });
     }
 
-    /// Deletes the state once the drives are formatted.
+    /// Overwrites and deletes the state once the drives are formatted.
     pub(crate) fn remove_files(&mut self) {
         for directory in &self.directories {
             if let Err(error) = BootstrapFile::AcceptorState.remove(directory) {
@@ -164,6 +170,16 @@ mod tests {
     use types::NodeId;
 
     use super::*;
+
+    #[test]
+    fn node_that_has_not_voted_does_not_store_the_decision() {
+        let dir = tempfile::tempdir().unwrap();
+        let key = JoinKey::from_cluster_secret(&[1; 32]);
+        let mut storage = AcceptorStorage::open(vec![dir.path().to_owned()], 1, &key).unwrap();
+        let deployment = types::DeploymentId::from_bytes([2; 16]);
+        storage.save_decision(&BootstrapDecision::new(deployment, [3; 32]));
+        assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
+    }
 
     #[test]
     fn promise_requires_and_survives_any_majority_of_directories() {

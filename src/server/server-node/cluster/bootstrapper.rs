@@ -9,7 +9,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use cluster_state::ClusterState;
@@ -31,6 +31,7 @@ use crate::cluster::messages::{
 };
 use crate::cluster::registry::Registry;
 use crate::cluster::resolved_config::format_addresses;
+use crate::cluster::share_exchange::ShareExchange;
 use crate::cluster::startup::WaitLogTimer;
 use crate::drives::discovery::{DriveDiscovery, Topology, random};
 
@@ -101,6 +102,8 @@ pub(crate) struct Bootstrapper {
     pub(crate) cluster_state: Mutex<Weak<ClusterState>>,
     /// The drives to report as intact while this node waits to rebuild its other drives.
     pub(crate) unopened_drives: Vec<u16>,
+    /// Set if this node has drives of a deployment, but not its secret.
+    pub(crate) share_exchange: OnceLock<Arc<ShareExchange>>,
 }
 
 /// The outcome of broadcasting a request.
@@ -143,6 +146,7 @@ impl Bootstrapper {
             topology: Mutex::default(),
             cluster_state: Mutex::default(),
             unopened_drives: Vec::new(),
+            share_exchange: OnceLock::new(),
         })
     }
 
@@ -238,12 +242,17 @@ impl Bootstrapper {
         if let JoinRequest::ListIntactDrives = message.request {
             return self.list_intact_drives(&message.hello).await;
         }
+        let mut shares = None;
         match &self.state.lock().0 {
             BootstrapState::Decided(decision) if !may_release(decision) => {
                 return JoinResponse::MemberOf(decision.deployment().to_bytes());
             }
             BootstrapState::AwaitingSecret(deployment) => {
-                return JoinResponse::MemberOf(deployment.to_bytes());
+                let exchange = self.share_exchange.get();
+                shares = exchange.and_then(|exchange| exchange.shares_for(&message));
+                if shares.is_none() {
+                    return JoinResponse::MemberOf(deployment.to_bytes());
+                }
             }
             BootstrapState::Voting(_) if matches!(message.request, JoinRequest::GetDecision) => {
                 return JoinResponse::Unknown;
@@ -257,6 +266,10 @@ impl Bootstrapper {
                 log.record_denial(caller, &address, denial);
                 return JoinResponse::Denied(denial, self.hello().deployment);
             }
+        }
+        if let Some(shares) = shares {
+            log.record_share_release(caller, &address);
+            return JoinResponse::Shares(shares);
         }
         // Voting writes to disk.
         let response = spawn_blocking(move || self.reply(message)).await;
@@ -420,10 +433,14 @@ impl Bootstrapper {
         // Stays set if the existing nodes stop, for example to restart with wider arguments.
         let mut is_newcomer = self.registry.revision > 0;
         let mut majority_since = None;
+        let exchange = self.share_exchange.get();
         loop {
             let mut peer_deployments = BTreeMap::new();
             let mut denials = Vec::new();
             let on_response = |node: NodeId, response: JoinResponse| {
+                if let (JoinResponse::Shares(shares), Some(exchange)) = (&response, exchange) {
+                    exchange.receive(node, shares);
+                }
                 if let JoinResponse::Denied(denial, _) = response {
                     denials.push((node, denial));
                 }
@@ -449,6 +466,7 @@ impl Bootstrapper {
                 && majority_since.is_none_or(|since: Instant| since.elapsed() < FIRST_NODE_TIMEOUT);
             let decided = match outcome.decided.or(self.decision()) {
                 Some(decision) => Some(decision),
+                None if let Some(exchange) = exchange => exchange.recover().await,
                 None if voters.contains(&self.node_id)
                     && !is_newcomer
                     && !awaits_first_node
@@ -559,6 +577,9 @@ impl Bootstrapper {
         denials: Vec<(NodeId, Denial)>,
         peer_deployments: &BTreeMap<NodeId, DeploymentId>,
     ) {
+        if let Some(exchange) = self.share_exchange.get() {
+            exchange.log_shortfall();
+        }
         if let BootstrapState::AwaitingSecret(deployment) = self.state.lock().0 {
             tracing::warn!(
                 %deployment,

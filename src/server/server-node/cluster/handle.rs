@@ -118,6 +118,7 @@ impl StatusPublisher {
                 .map(|node| node.missing_shards())
                 .unwrap_or_default(),
             arguments: serde_json::to_string(&arguments).unwrap_or_default(),
+            stored_secret: self.topology.secret_store.generation(),
             pinned_drives: self.topology.pinned_drives(),
             released_drives: self.topology.released_drives.lock().clone(),
             drives: self

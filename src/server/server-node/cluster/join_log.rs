@@ -44,8 +44,9 @@ pub(crate) struct JoinCaller {
 pub(crate) struct JoinLog {
     sender: mpsc::Sender<AuditEvent>,
     receiver: Mutex<Option<mpsc::Receiver<AuditEvent>>>,
-    /// When a denial was last recorded, by source IP, claimed address and reason.
-    recent_denials: Mutex<HashMap<(String, String, Denial), Instant>>,
+    /// When a denial was last recorded, by source IP, claimed address and reason. An entry without
+    /// a reason stands for shares that were sent.
+    recent_denials: Mutex<HashMap<(String, String, Option<Denial>), Instant>>,
 }
 
 impl JoinLog {
@@ -65,6 +66,19 @@ impl JoinLog {
         self.enqueue("ClusterSecretSent", caller, node, None);
     }
 
+    /// Records that this node's shares of the secret are being sent to the configured node at `node`.
+    pub(crate) fn record_share_release(&self, caller: &JoinCaller, node: &str) {
+        if !self.is_repeated((caller.ip.clone(), node.to_owned(), None)) {
+            let from = caller.ip.as_str();
+            tracing::warn!(
+                node,
+                from,
+                "sending shares of the cluster secret to a node that lacks it"
+            );
+            self.enqueue("ClusterSecretSharesSent", caller, node, None);
+        }
+    }
+
     /// Records that the node CA is being sent, encrypted with the cluster secret.
     pub(crate) fn record_ca_release(&self, caller: &JoinCaller) {
         tracing::warn!(
@@ -77,7 +91,7 @@ impl JoinLog {
     /// Records a denial for a caller that claims to be the node at `node`.
     pub(crate) fn record_denial(&self, caller: &JoinCaller, node: &str, denial: Denial) {
         let node: String = node.chars().take(ADDRESS_LEN_MAX).collect();
-        if self.is_repeated((caller.ip.clone(), node.clone(), denial)) {
+        if self.is_repeated((caller.ip.clone(), node.clone(), Some(denial))) {
             return;
         }
         let from = caller.ip.as_str();
@@ -91,7 +105,7 @@ impl JoinLog {
         self.enqueue("ClusterSecretDenied", caller, &node, Some(reason));
     }
 
-    fn is_repeated(&self, denial: (String, String, Denial)) -> bool {
+    fn is_repeated(&self, denial: (String, String, Option<Denial>)) -> bool {
         let mut recent = self.recent_denials.lock();
         recent.retain(|_, recorded| recorded.elapsed() < DENIAL_REPEAT_INTERVAL);
         let is_repeated = recent.contains_key(&denial);

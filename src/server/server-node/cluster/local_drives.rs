@@ -18,7 +18,7 @@ use types::DriveId;
 use crate::cluster::registry::Registry;
 use crate::cluster::registry_sync::{REMOVAL_DELAY, commit_registry, next_registry};
 use crate::cluster::startup::export_drive;
-use crate::drives::discovery::{SecretLocation, Topology, update_shares};
+use crate::drives::discovery::{Topology, update_secret_copies};
 use crate::drives::drive_handle::{DriveHandle, REMOVED_REASON, close_in_background};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -225,8 +225,8 @@ impl DriveSync {
     }
 
     async fn update_shares(&self) -> bool {
-        !matches!(self.topology.secret_location, SecretLocation::Shares)
-            || update_shares(&self.topology).await
+        let stored = update_secret_copies(&self.topology, &self.cluster_state).await;
+        stored.is_written
     }
 
     fn attach_new_drives(&mut self) {

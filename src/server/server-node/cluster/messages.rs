@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use bytes::Bytes;
 use cluster_state::{CaVersion, NodeCa};
 use proto::{
     Convert, Empty, Message, bootstrap as pb, convert_enum, convert_oneof, convert_struct,
@@ -164,6 +165,9 @@ pub(crate) enum JoinResponse {
     Joined,
     /// To [`JoinRequest::ListIntactDrives`], with the current layout as JSON if it is known.
     IntactDrives(Vec<u16>, String),
+    /// The responder belongs to the caller's deployment and lacks the secret too. Contains its
+    /// shares.
+    Shares(Bytes),
 }
 
 /// The serialized form of a Paxos ballot, with the same ordering.
@@ -257,7 +261,8 @@ impl JoinResponse {
             | Self::Denied(..)
             | Self::Joining
             | Self::Joined
-            | Self::IntactDrives(..) => return None,
+            | Self::IntactDrives(..)
+            | Self::Shares(_) => return None,
         })
     }
 }
@@ -286,6 +291,7 @@ convert_oneof!(JoinResponse => pb::JoinResponse, pb::join_response::Kind {
     Joining => Joining(Empty {}),
     Joined => Joined(Empty {}),
     IntactDrives(drives, layout) => IntactDrives(pb::IntactDrives { drives, layout }),
+    Shares(shares) => Shares(pb::SecretShares { shares }),
 });
 convert_struct!(JoinMessage => pb::JoinMessage { hello, request, address, token });
 convert_struct!(Hello => pb::Hello { from, drives, clock_ms, deployment });

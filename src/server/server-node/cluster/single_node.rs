@@ -12,7 +12,7 @@ use crate::cluster::local_drives::DriveSync;
 use crate::cluster::node_ca::CaManager;
 use crate::cluster::startup::abort_when_raft_stops;
 use crate::cluster::{ClusterError, ResolvedConfig, StartedNode, StartupContext};
-use crate::drives::discovery::{DiscoveryError, open_single_node, update_shares};
+use crate::drives::discovery::{DiscoveryError, open_single_node, update_secret_copies};
 use crate::drives::state_init;
 
 /// Opens the drives, cluster state and store of a single-node deployment.
@@ -30,7 +30,7 @@ pub(super) fn start_single_node<'a>(
         let topology = topology.map_err(|_| DiscoveryError::Interrupted)??;
         let state = state_init::init_single_node(config, &topology).await?;
         let topology = Arc::new(topology);
-        update_shares(&topology).await;
+        update_secret_copies(&topology, &state.cluster_state).await;
         let address = config.nodes.get(&topology.node_id).map(ToString::to_string);
         let (store, sources) = context
             .open_store(address, &topology, &state.cluster_state, Arc::new(NoPeers))

@@ -35,6 +35,7 @@ use crate::cluster::root_key::RootKey;
 use crate::cluster::services::{
     GossipSender, GossipService, RaftRpcClient, RaftService, StoreService,
 };
+use crate::cluster::share_exchange::ShareExchange;
 use crate::cluster::single_node::start_single_node;
 use crate::cluster::{
     PeerAcceptor, ResolvedConfig, StartupContext, admitted_drives, initial_drives, lease_allocator,
@@ -42,7 +43,7 @@ use crate::cluster::{
 use crate::drives::degraded::{open_cluster_state, prepare_read_only};
 use crate::drives::discovery::{
     DiscoveryError, DriveDiscovery, SecretError, Topology, demote_rolled_back, log_positions,
-    random, reopen_rolled_back, update_shares,
+    random, reopen_rolled_back, update_secret_copies,
 };
 use crate::drives::drive_handle::{DriveHandle, UNKNOWN_DRIVE_ID, is_online};
 use crate::drives::offline_drive::OfflineDrive;
@@ -356,6 +357,7 @@ async fn register_node(
         let attempt = async {
             let admitted = register_drives(publisher).await?;
             establish_root(config, cluster_state).await?;
+            update_secret_copies(&publisher.topology, cluster_state).await;
             Ok(admitted)
         };
         match attempt.await {
@@ -397,9 +399,7 @@ async fn register_drives(
     )
     .await?;
     state_init::check_rows(&cluster_state.view(), topology)?;
-    let admitted = state_init::admit(cluster_state, topology).await?;
-    update_shares(topology).await;
-    Ok(admitted)
+    Ok(state_init::admit(cluster_state, topology).await?)
 }
 
 /// Starts accepting and making node connections, under the newest CA that can be found.
@@ -574,10 +574,7 @@ fn new_bootstrapper(
     blanks.retain(|path| discovery.deployment().is_none() || path.is_dir());
     let storage = AcceptorStorage::open(blanks, discovery.dir_count(), &key);
     let storage = storage.map_err(BootstrapError::Storage)?;
-    let secret = discovery
-        .secret_location
-        .load_external()
-        .map_err(DiscoveryError::from)?;
+    let secret = discovery.secret_sources.unverified();
     let secret_key = secret.map(|secret| JoinKey::from_cluster_secret(secret.bytes()));
     let deployment = discovery.deployment().or(discovery.recorded_deployment());
     let mut bootstrapper = Bootstrapper::new(node_config, key, secret_key, storage, deployment)?;
@@ -603,22 +600,22 @@ async fn join_or_bootstrap(
         .cluster_secret
         .as_ref()
         .map(|configured| *configured.expose());
-    let external = discovery
-        .secret_location
-        .load_external()
-        .map_err(DiscoveryError::from)?;
+    let local = discovery.deployment();
+    let preset = match local {
+        Some(_) => None,
+        None => (discovery.secret_sources.preset()).map_err(DiscoveryError::from)?,
+    };
     let proposal = BootstrapDecision::new(
         DeploymentId::from_bytes(random()?),
-        external.map_or_else(random, |secret| Ok(*secret.bytes()))?,
+        preset.map_or_else(random, |secret| Ok(*secret.bytes()))?,
     );
-    let local = discovery.deployment();
     if discovery.has_lost_metadata() {
         tracing::warn!(
             "the metadata directory is empty or incomplete; checking the other nodes' drives"
         );
         bootstrapper.wait_for_rebuild_sources(&discovery).await?;
     }
-    let (mut discovery, stored) = load_local_decision(discovery).await?;
+    let (mut discovery, stored) = load_local_decision(discovery, bootstrapper).await?;
     let mut decision = match stored {
         Some(stored) => stored,
         None => bootstrapper.run(proposal).await?,
@@ -662,9 +659,10 @@ async fn join_or_bootstrap(
 }
 
 /// Returns the deployment ID and secret if both are available locally, and the node needs no peer
-/// to open its drives.
+/// to open its drives. Otherwise prepares `bootstrapper` to exchange shares of the secret.
 async fn load_local_decision(
     discovery: DriveDiscovery,
+    bootstrapper: &Bootstrapper,
 ) -> Result<(DriveDiscovery, Option<BootstrapDecision>), DiscoveryError> {
     let Some(deployment) = discovery.deployment() else {
         return Ok((discovery, None));
@@ -673,18 +671,23 @@ async fn load_local_decision(
         // The node CA is lost too.
         return Ok((discovery, None));
     }
-    let found = spawn_blocking(move || (discovery.secret(), discovery)).await;
-    match found.map_err(|_| DiscoveryError::Interrupted)? {
-        (Ok(secret), discovery) => Ok((
-            discovery,
-            Some(BootstrapDecision::new(deployment, *secret.bytes())),
-        )),
-        (Err(error @ SecretError::StateDirectory { .. }), _) => Err(error.into()),
-        (Err(reason), discovery) => {
-            tracing::warn!(%reason, "cluster secret is not available locally; requesting it from peers");
-            Ok((discovery, None))
-        }
+    let found = spawn_blocking(move || {
+        let secret = discovery.secret();
+        let is_unavailable = matches!(secret, Err(SecretError::Unavailable { .. }));
+        let exchange = is_unavailable.then(|| ShareExchange::new(&discovery, deployment));
+        (secret, exchange, discovery)
+    });
+    let (secret, exchange, discovery) = found.await.map_err(|_| DiscoveryError::Interrupted)?;
+    if let Some(exchange) = exchange {
+        bootstrapper
+            .share_exchange
+            .get_or_init(|| Arc::new(exchange));
     }
+    let secret = secret.inspect_err(|reason| {
+        tracing::warn!(%reason, "cluster secret is not available locally; requesting it from peers");
+    });
+    let decision = secret.map(|secret| BootstrapDecision::new(deployment, *secret.bytes()));
+    Ok((discovery, decision.ok()))
 }
 
 async fn format_and_open(
@@ -713,6 +716,7 @@ async fn start_gossip(
     let cluster = topology.deployment.to_string();
     let members =
         Membership::start(topology.node_id, acceptor.start, cluster, nodes, transport).await?;
+    topology.secret_store.follow(&members);
     let service = Arc::new(GossipService(Arc::clone(&members)));
     host.register_service(service);
     Ok(members)

@@ -13,12 +13,14 @@ mod position_file;
 mod required_keys;
 mod rollback;
 mod secret;
+mod secret_copies;
+mod secret_file;
+mod secret_store;
 mod shares;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use cluster_state::ClusterSecret;
@@ -65,9 +67,12 @@ pub(crate) use minio_drive::check_outside_minio;
 pub use required_keys::MissingKey;
 pub(crate) use rollback::{accept_stale_drive, demote_rolled_back};
 pub use rollback::{log_positions, reopen_rolled_back};
-pub use secret::SecretError;
-pub use secret::{SecretLocation, find_local_secret};
-pub(crate) use shares::update_shares;
+pub use secret::{SecretError, SecretLocation, find_local_secret};
+pub(crate) use secret::{SecretSources, opens_drives, read_node_shares};
+pub use secret_copies::Shortfall;
+pub(crate) use secret_copies::{NodeShare, recover};
+pub use secret_store::maintain_secret_copies;
+pub(crate) use secret_store::{SecretStore, update_secret_copies};
 
 /// A drive is considered hung if opening it makes no progress for this long.
 const OPEN_TIMEOUT: Duration = Duration::from_secs(20);
@@ -80,8 +85,8 @@ pub struct Topology {
     pub secret: ClusterSecret,
     /// Where this node stores the cluster secret.
     pub secret_location: SecretLocation,
-    /// Whether the last check found shares of the secret, which remain after it has been moved.
-    pub(crate) has_shares: AtomicBool,
+    /// The state of this node's copies of the cluster secret.
+    pub(crate) secret_store: SecretStore,
     /// The directory in which this node records its deployment and Raft position.
     pub(crate) record_dir: Option<PathBuf>,
     /// The master keys that stored objects depend on.
@@ -92,8 +97,6 @@ pub struct Topology {
     pub(crate) hardware: Hardware,
     /// The local drives that this node does not need in order to start.
     pub(crate) released_drives: Mutex<Vec<u16>>,
-    /// Held while the shares of the secret are rewritten.
-    pub(crate) share_lock: Mutex<()>,
     /// See [`Self::layout_view`].
     pub(crate) row_cache: RowCache,
     /// Whether all local drives are new, so that they hold no cluster state.
@@ -216,8 +219,8 @@ pub struct DriveDiscovery {
     /// Whether the deployment has other nodes.
     has_peers: bool,
     fs_policy: FsPolicy,
-    /// Where this node stores the cluster secret.
-    pub secret_location: SecretLocation,
+    /// Where this node looks for the cluster secret.
+    pub(crate) secret_sources: SecretSources,
     /// The configured master keys. `None` skips the key check, for offline commands.
     pub keys: Option<KmsConfig>,
     record: DeploymentRecord,
@@ -290,7 +293,7 @@ impl ResolvedConfig {
             node_id,
             has_peers,
             fs_policy: config.fs_policy,
-            secret_location: SecretLocation::from_config(config),
+            secret_sources: SecretSources::new(config, &record),
             keys: Some(config.keys.clone()),
             record,
             dirs,
@@ -338,7 +341,7 @@ impl DriveDiscovery {
     ///
     /// Fails if the secret is missing, unreadable or not that of this deployment.
     pub fn secret(&self) -> Result<ClusterSecret, SecretError> {
-        self.secret_location.find(&self.deployment_drives())
+        self.secret_sources.find(&self.deployment_drives())
     }
 
     /// Returns the formatted drives that belong to [`Self::deployment`].
@@ -387,14 +390,12 @@ impl DriveDiscovery {
         let secret = match secret {
             Some(agreed) => agreed,
             None if known.is_some() => self.secret()?,
-            None => (self.secret_location.load_external()?)
-                .unwrap_or(ClusterSecret::from_bytes(random()?)),
+            None => (self.secret_sources.preset()?).unwrap_or(ClusterSecret::from_bytes(random()?)),
         };
         let mut required_keys = RequiredKeys::load(&self.deployment_drives(), &secret);
         if let Some(keys) = &self.keys {
             required_keys = required_keys.check_configured(keys)?;
         }
-        self.secret_location.persist(&secret)?;
         let mut topology = self.empty_topology(deployment, secret, required_keys, &remote);
         self.format(&topology)?;
         topology.dir_policy.requires_mount = has_mounts(&self.dirs);
@@ -419,7 +420,9 @@ impl DriveDiscovery {
         if let Some(dir) = &mut topology.options.metadata_dir {
             dir.may_rebuild = false;
         }
-        topology.warn_if_secret_on_drives();
+        if topology.fresh && matches!(topology.secret_location, SecretLocation::Drives { .. }) {
+            tracing::warn!("the cluster secret is stored {}", topology.backup_advice());
+        }
         Ok(topology)
     }
 
@@ -434,7 +437,8 @@ impl DriveDiscovery {
         Ok(())
     }
 
-    /// Builds the topology with no local drive attached.
+    /// Stores the secret in the state directory, and builds the topology with no local drive
+    /// attached.
     fn empty_topology(
         &self,
         deployment: DeploymentId,
@@ -469,12 +473,15 @@ impl DriveDiscovery {
         });
         let mut registry = self.registry.clone();
         registry.deployment = deployment.to_string();
+        let responsive = self.dirs.iter().filter(|dir| dir.rejection.is_none());
+        let responsive = Vec::from_iter(responsive.map(|dir| dir.path.clone()));
+        let secret_location = self.secret_sources.persist(&secret, &responsive);
         Topology {
             deployment,
             secret,
-            secret_location: self.secret_location.clone(),
+            secret_location,
             row_cache: RowCache::default(),
-            has_shares: AtomicBool::new(false),
+            secret_store: SecretStore::new(!self.secret_sources.has_state_dir),
             record_dir: self.record.directory(),
             required_keys: Mutex::new(required_keys),
             node_id: self.node_id,
@@ -487,7 +494,6 @@ impl DriveDiscovery {
             arguments: self.arguments.clone(),
             parity: self.parity,
             released_drives: Mutex::default(),
-            share_lock: Mutex::default(),
             fresh,
             dir_policy: DirPolicy {
                 requires_mount: false,

@@ -292,10 +292,13 @@ fn missing_or_wrong_secret_error_names_its_location() {
     start_in(Arc::clone(&home), &state, &["d{1...4}"]).stop();
     let other = "5a".repeat(32);
     for (variables, expected) in [
-        (&[][..], "is not in the shares on the drives; "),
         (
-            &[("SARSEN_STATE_DIR", "new")],
-            "is not in new/cluster-secret; ",
+            &[
+                ("SARSEN_STATE_DIR", "new"),
+                ("SARSEN_ROOT_USER", "operator"),
+                ("SARSEN_ROOT_PASSWORD", "a-wrong-password"),
+            ][..],
+            "is not in new/cluster-secret, and the root password does not decrypt its copy",
         ),
         (
             &[("SARSEN_CLUSTER_SECRET", &other)],

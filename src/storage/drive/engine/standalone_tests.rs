@@ -139,18 +139,18 @@ fn drive_without_redundancy_gains_it_when_opened() {
     let donor = standalone();
     let path = dir.path();
     fill(path).close();
-    BootstrapFile::SecretShare.write(path, b"share").unwrap();
+    BootstrapFile::SecretCopies.write(path, b"share").unwrap();
     fs::copy(donor.path().join("sarsen.json"), path.join("sarsen.json")).unwrap();
     let old = run_files(path).remove(0);
     let drive = open(path);
     wait_until(|| !old.exists());
     drive.abandon();
-    for (extension, share_file) in [("run", "sarsen.share"), ("copy", "sarsen.share.copy")] {
+    for (extension, share_file) in [("run", "sarsen.secret"), ("copy", "sarsen.secret.copy")] {
         let run = run_files(path)[0].with_extension(extension);
         zero_block(&run, 0);
         zero_block(&path.join(share_file), 0);
         assert_eq!(
-            BootstrapFile::SecretShare.read(path).unwrap().unwrap(),
+            BootstrapFile::SecretCopies.read(path).unwrap().unwrap(),
             b"share"
         );
         let drive = open(path);
@@ -158,9 +158,9 @@ fn drive_without_redundancy_gains_it_when_opened() {
         wait_until(|| drive.stats().repairs == 2);
         drive.abandon();
     }
-    fs::remove_file(path.join("sarsen.share")).unwrap();
+    fs::remove_file(path.join("sarsen.secret")).unwrap();
     open(path).abandon();
-    assert!(!path.join("sarsen.share.copy").exists());
+    assert!(!path.join("sarsen.secret.copy").exists());
 }
 
 #[test]

@@ -5,12 +5,14 @@
 //!
 //! A standalone drive keeps a checksummed copy of each file. The copy is written first and is
 //! authoritative while it is intact. Removing the original invalidates the copy.
+//!
+//! Files with key material are overwritten with zeros before the file system frees their blocks.
 
 use std::io;
 use std::os::fd::OwnedFd;
 use std::path::Path;
 
-use rustix::fs::{FlockOperation, flock};
+use rustix::fs::{FlockOperation, Mode, OFlags, flock, fstat, fsync, openat};
 use rustix::io::Errno;
 
 use super::fs_util;
@@ -30,8 +32,10 @@ pub enum BootstrapFile {
     AcceptorState,
     /// The numbering of nodes and drives.
     Registry,
-    /// This drive's share of the cluster secret, which is needed to open the drives.
+    /// This drive's share of the cluster secret at format level 9.
     SecretShare,
+    /// This drive's shares of the copies of the cluster secret, which is needed to open the drives.
+    SecretCopies,
     /// The master keys that objects need.
     MasterKeys,
     /// Marks a drive that is not a mount point although others on the node are.
@@ -39,10 +43,11 @@ pub enum BootstrapFile {
 }
 
 impl BootstrapFile {
-    const ALL: [Self; 5] = [
+    const ALL: [Self; 6] = [
         Self::AcceptorState,
         Self::Registry,
         Self::SecretShare,
+        Self::SecretCopies,
         Self::MasterKeys,
         Self::Mounts,
     ];
@@ -53,6 +58,7 @@ impl BootstrapFile {
             Self::AcceptorState => ("sarsen.bootstrap", "sarsen.bootstrap.new"),
             Self::Registry => ("sarsen.registry", "sarsen.registry.new"),
             Self::SecretShare => ("sarsen.share", "sarsen.share.new"),
+            Self::SecretCopies => ("sarsen.secret", "sarsen.secret.new"),
             Self::MasterKeys => ("sarsen.keys", "sarsen.keys.new"),
             Self::Mounts => ("sarsen.mounts", "sarsen.mounts.new"),
         }
@@ -66,7 +72,7 @@ impl BootstrapFile {
     /// Fails on I/O errors. The other files also require a formatted drive, so that they are never
     /// written beneath a missing mount.
     pub fn write(self, path: &Path, bytes: &[u8]) -> io::Result<()> {
-        let needs_drive = matches!(self, Self::SecretShare | Self::MasterKeys | Self::Mounts);
+        let needs_drive = !matches!(self, Self::AcceptorState | Self::Registry);
         if !needs_drive {
             super::format::create_directories(path)?;
         }
@@ -82,15 +88,35 @@ impl BootstrapFile {
         let (name, temp_name) = self.names();
         let _lock = UpdateLock::acquire(root);
         let is_standalone = || matches!(examine_root(root), Ok((PathState::Formatted(drive), _)) if drive.standalone);
-        match bytes {
-            Some(bytes) if is_standalone() => self.write_copy(root, bytes)?,
-            _ => fs_util::remove_file(root, &self.copy_name())?,
+        let outdated = self.open_key_material(root);
+        let Some(bytes) = bytes else {
+            outdated.iter().for_each(|file| overwrite(file, 1));
+            // The original goes last, because its presence makes the caller try again.
+            let names = [&self.copy_name(), temp_name, name];
+            return names
+                .iter()
+                .try_for_each(|name| fs_util::remove_file(root, name));
+        };
+        if is_standalone() {
+            self.write_copy(root, bytes)?;
+        } else {
+            fs_util::remove_file(root, &self.copy_name())?;
         }
-        match bytes {
-            Some(bytes) => fs_util::replace_file(root, name, temp_name, bytes),
-            None => fs_util::remove_file(root, temp_name)
-                .and_then(|()| fs_util::remove_file(root, name)),
+        fs_util::replace_file(root, name, temp_name, bytes)?;
+        outdated.iter().for_each(|file| overwrite(file, 0));
+        Ok(())
+    }
+
+    /// Opens the existing forms of this file for writing, if it can hold key material.
+    fn open_key_material(self, root: &OwnedFd) -> Vec<OwnedFd> {
+        if matches!(self, Self::Registry | Self::MasterKeys | Self::Mounts) {
+            return Vec::new();
         }
+        let (name, temp_name) = self.names();
+        let flags = OFlags::WRONLY | OFlags::NOFOLLOW | OFlags::NONBLOCK | OFlags::CLOEXEC;
+        let open = |name: &str| openat(root, name, flags, Mode::empty()).ok();
+        let names = [&self.copy_name(), temp_name, name];
+        names.into_iter().filter_map(open).collect()
     }
 
     /// Reads the file from the directory `path`. Returns `None` if it is missing or the directory
@@ -187,6 +213,24 @@ impl Drop for UpdateLock {
     }
 }
 
+/// Overwrites a file with zeros, unless it has more than `links` names, as in a backup that was
+/// made with hard links.
+///
+/// A failure is only logged: a full copy-on-write file system can still remove the file.
+fn overwrite(file: &OwnedFd, links: u8) {
+    let written = fstat(file).and_then(|stat| {
+        if stat.st_nlink > links.into() {
+            return Ok(());
+        }
+        let len = usize::try_from(stat.st_size).unwrap_or_default();
+        fs_util::write_all(file, &vec![0; len.min(MAX_LEN)], 0)?;
+        fsync(file)
+    });
+    if let Err(error) = written {
+        tracing::warn!(%error, "failed to overwrite outdated key material");
+    }
+}
+
 fn read_file(root: &OwnedFd, name: &str) -> Result<Vec<u8>, Errno> {
     fs_util::read_up_to(fs_util::open_file(root, name)?, 0, MAX_LEN + CHECKSUM_LEN)
 }
@@ -224,5 +268,21 @@ mod tests {
         BootstrapFile::AcceptorState.remove(&path).unwrap();
         assert_eq!(BootstrapFile::AcceptorState.read(&path).unwrap(), None);
         assert!(BootstrapFile::Registry.read(&path).unwrap().is_some());
+    }
+
+    #[test]
+    fn key_material_is_overwritten_when_it_is_replaced_or_removed() {
+        let dir = TempDir::new();
+        let kind = BootstrapFile::AcceptorState;
+        let open = || std::fs::File::open(dir.path().join("sarsen.bootstrap")).unwrap();
+        kind.write(dir.path(), b"one").unwrap();
+        let replaced = open();
+        kind.write(dir.path(), b"two").unwrap();
+        assert_eq!(kind.read(dir.path()).unwrap().unwrap(), b"two");
+        let removed = open();
+        kind.remove(dir.path()).unwrap();
+        for file in [replaced, removed] {
+            assert_eq!(io::read_to_string(file).unwrap(), "\0\0\0");
+        }
     }
 }

@@ -55,7 +55,7 @@ pub enum FormatError {
 
 /// Formats an empty or missing directory as a drive that is encrypted with `secret`.
 ///
-/// `share` is stored as [`BootstrapFile::SecretShare`]. The drive is durable when this returns.
+/// `share` is stored as [`BootstrapFile::SecretCopies`]. The drive is durable when this returns.
 /// After a crash, [`inspect`](crate::inspect) still reports the directory as empty, so formatting
 /// can be retried.
 ///
@@ -128,7 +128,8 @@ fn format_locked(
         level: FormatLevel::BASELINE,
         metadata: None,
     };
-    BootstrapFile::SecretShare.set(root, share).map_err(io)?;
+    BootstrapFile::SecretShare.set(root, None).map_err(io)?;
+    BootstrapFile::SecretCopies.set(root, share).map_err(io)?;
     populate(root, &formatted).map_err(io)?;
     Ok(formatted)
 }

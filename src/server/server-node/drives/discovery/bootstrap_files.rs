@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use cluster_state::{ClusterState, Command, KeysChange};
 use drive::{BootstrapFile, Drive, DriveFormat};
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, join};
 use kms::UsedMasterKeys;
 use tokio::sync::watch;
 use tokio::task::spawn_blocking;
@@ -14,8 +14,7 @@ use tokio::time::{interval, timeout};
 
 use crate::drives::discovery::inspect::run_parallel;
 use crate::drives::discovery::required_keys::last_rewrap;
-use crate::drives::discovery::shares::share_holders;
-use crate::drives::discovery::{OPEN_TIMEOUT, SecretLocation, Topology};
+use crate::drives::discovery::{OPEN_TIMEOUT, Topology, update_secret_copies};
 use crate::drives::drive_handle::DriveHandle;
 
 /// Interval for retrying failed writes and checking for reattached drives.
@@ -40,7 +39,7 @@ pub fn maintain_bootstrap_files(
         loop {
             let state = cluster_state.view();
             let in_use = used.borrow_and_update().clone();
-            let holders = share_holders(&topology);
+            let holders = topology.share_holders();
             let identities: Vec<_> = holders.iter().map(|handle| handle.identity()).collect();
             let open: Vec<_> = topology
                 .local_handles()
@@ -52,9 +51,7 @@ pub fn maintain_bootstrap_files(
             if current != last {
                 let task_topology = Arc::clone(&topology);
                 let done = spawn_blocking(move || {
-                    let is_persisted = task_topology.persist_required_keys(&state.keys, &in_use);
-                    let shares = matches!(task_topology.secret_location, SecretLocation::Shares);
-                    (!shares || task_topology.redistribute_shares()) && is_persisted
+                    task_topology.persist_required_keys(&state.keys, &in_use)
                 });
                 is_done = done.await.unwrap_or(false);
                 last = current;
@@ -104,19 +101,20 @@ pub(crate) fn reinstate_key_versions<'a>(
     })
 }
 
-/// Persists the required keys at shutdown. A re-wrap may just have released a key that the operator
-/// removes before the next start.
+/// Persists the required keys and the cluster secret at shutdown. A re-wrap may just have released
+/// a key that the operator removes before the next start, or the root password may have changed.
 pub fn flush_bootstrap_files<'a>(
     topology: &'a Arc<Topology>,
     cluster_state: &'a ClusterState,
     used: UsedMasterKeys,
 ) -> BoxFuture<'a, ()> {
     Box::pin(async move {
+        let stored = update_secret_copies(topology, cluster_state);
         let topology = Arc::clone(topology);
         let state = cluster_state.view();
         let persisted = spawn_blocking(move || topology.persist_required_keys(&state.keys, &used));
         // Failures are already logged.
-        let _ = timeout(FINAL_FLUSH_TIMEOUT, persisted).await;
+        let _ = timeout(FINAL_FLUSH_TIMEOUT, join(persisted, stored)).await;
     })
 }
 

@@ -18,6 +18,8 @@ use crate::cluster::registry::{Registry, write_registry};
 use crate::drives::discovery::{DiscoveryError, INSPECT_TIMEOUT, Topology, run_parallel};
 
 const FILE_NAME: &str = "deployment.json";
+/// The parent of the default state directories, in the home directory.
+const NODES_DIR: &str = ".sarsen/nodes";
 const FSTAB: &str = "/etc/fstab";
 const MOUNT_TABLE: &str = "/proc/self/mounts";
 
@@ -39,15 +41,19 @@ struct Contents {
 ///
 /// Several nodes and hosts can share a home directory. A node's record is the one that lists any of
 /// its drives, so that it is still found after drives are added or removed.
-fn find_directory(config: &Config, drives: &BTreeSet<PathBuf>) -> Option<PathBuf> {
-    if config.state_dir.is_some() {
-        return config.state_dir.clone();
+pub(super) fn find_directory(
+    state_dir: Option<&Path>,
+    home_dir: Option<&Path>,
+    drives: &BTreeSet<PathBuf>,
+) -> Option<PathBuf> {
+    if let Some(directory) = state_dir {
+        return Some(directory.to_owned());
     }
     let host = rustix::system::uname()
         .nodename()
         .to_string_lossy()
         .into_owned();
-    let parent = config.home_dir.as_ref()?.join(".sarsen/nodes").join(host);
+    let parent = home_dir?.join(NODES_DIR).join(host);
     if drives
         .iter()
         .any(|drive| resolve(&parent).starts_with(resolve(drive)))
@@ -57,13 +63,40 @@ fn find_directory(config: &Config, drives: &BTreeSet<PathBuf>) -> Option<PathBuf
     let lists_a_drive = |directory: &PathBuf| {
         read(&directory.join(FILE_NAME)).is_ok_and(|record| !record.drives.is_disjoint(drives))
     };
-    let entries = fs::read_dir(&parent).into_iter().flatten().flatten();
-    let existing = entries
-        .map(|entry| entry.path())
-        .filter(lists_a_drive)
-        .min();
+    let existing = list(&parent).into_iter().filter(lists_a_drive).min();
     let hash = blake3::hash(drives.first()?.as_os_str().as_encoded_bytes());
     Some(existing.unwrap_or_else(|| parent.join(format!("{:.16}", hash.to_hex()))))
+}
+
+/// Returns the default directories, of any host name, that record `deployment` and either one of
+/// `drives` or only drives that have since been moved away.
+pub(super) fn find_former_directories(
+    home_dir: &Path,
+    deployment: DeploymentId,
+    drives: &BTreeSet<PathBuf>,
+) -> Vec<PathBuf> {
+    let is_former = |directory: &PathBuf| {
+        read(&directory.join(FILE_NAME)).is_ok_and(|record| {
+            record.deployment == deployment.to_string()
+                && (!record.drives.is_disjoint(drives)
+                    || record.drives.iter().all(|drive| list(drive).is_empty()))
+        })
+    };
+    let hosts = list(&home_dir.join(NODES_DIR));
+    let directories = hosts.iter().flat_map(|host| list(host));
+    directories.filter(is_former).collect()
+}
+
+/// Returns the entries of a directory, or none if it cannot be read.
+fn list(directory: &Path) -> Vec<PathBuf> {
+    let entries = fs::read_dir(directory).into_iter().flatten().flatten();
+    entries.map(|entry| entry.path()).collect()
+}
+
+/// Returns drive paths in the form in which they are recorded.
+pub(super) fn absolute_paths<'a>(drives: impl Iterator<Item = &'a Path>) -> BTreeSet<PathBuf> {
+    let absolute = drives.filter_map(|drive| std::path::absolute(drive).ok());
+    absolute.collect()
 }
 
 /// Returns whether a node has a state directory without a record, or only empty drives. Blocks.
@@ -137,11 +170,10 @@ pub(super) struct DeploymentRecord {
 impl DeploymentRecord {
     /// Reads the record of the node with these drives. It is empty if there is no file.
     pub(super) fn load<'a>(config: &Config, drives: impl Iterator<Item = &'a PathBuf>) -> Self {
-        let drives = drives
-            .filter_map(|drive| std::path::absolute(drive).ok())
-            .collect();
-        let Some(path) = find_directory(config, &drives).map(|directory| directory.join(FILE_NAME))
-        else {
+        let drives = absolute_paths(drives.map(PathBuf::as_path));
+        let (state_dir, home_dir) = (config.state_dir.as_deref(), config.home_dir.as_deref());
+        let directory = find_directory(state_dir, home_dir, &drives);
+        let Some(path) = directory.map(|directory| directory.join(FILE_NAME)) else {
             return Self::default();
         };
         let (contents, damage) = match read(&path) {
@@ -281,7 +313,7 @@ pub(super) fn write_json(path: &Path, contents: &impl Serialize) -> io::Result<(
 }
 
 /// Makes a path absolute and resolves symbolic links in the part of it that exists.
-fn resolve(path: &Path) -> PathBuf {
+pub(super) fn resolve(path: &Path) -> PathBuf {
     let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let resolved = path.ancestors().find_map(|existing| {
         let rest = path.strip_prefix(existing).ok()?;

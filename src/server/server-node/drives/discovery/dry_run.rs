@@ -11,12 +11,12 @@ impl DriveDiscovery {
     /// Returns the error with which a start would fail.
     pub fn check(mut self) -> Result<(), DiscoveryError> {
         let Some(deployment) = self.deployment() else {
-            return Ok(self.secret_location.load_external().map(drop)?);
+            return Ok(self.secret_sources.preset().map(drop)?);
         };
         self.match_directories(deployment)?;
         let secret = match self.secret() {
             // A cluster node requests a missing secret from its peers.
-            Err(SecretError::Missing(_) | SecretError::TooFewShares) if self.has_peers => {
+            Err(SecretError::Unavailable { .. }) if self.has_peers => {
                 return Ok(());
             }
             secret => secret?,

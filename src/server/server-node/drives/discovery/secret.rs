@@ -1,39 +1,44 @@
-//! Loads and stores the cluster secret, which is required to open the drives.
+//! Finds the cluster secret, which is required to open the drives, and decides where to keep it.
 
 use std::fmt;
-use std::fs;
-use std::io::{self, Write};
+use std::io;
 use std::path::{Path, PathBuf};
 
 use cluster_state::ClusterSecret;
 use drive::DriveFormat;
 use server_config::{Config, RemoteNode};
-use support::{AtomicFile, sync_parent};
+use server_host::secret::Secret;
 
 use crate::drives::discovery::bootstrap_files::map_drives;
-use crate::drives::discovery::inspect::{INSPECT_TIMEOUT, drive_format, run_parallel};
+use crate::drives::discovery::deployment_record::{
+    DeploymentRecord, absolute_paths, find_directory, find_former_directories, resolve,
+};
+use crate::drives::discovery::secret_copies::{self, NodeShare, Shortfall};
+use crate::drives::discovery::secret_file::{self, FILE_NAME};
 use crate::drives::discovery::shares;
 
-const FILE_NAME: &str = "cluster-secret";
-
-/// An error in loading or storing the cluster secret.
+/// An error in loading the cluster secret.
 #[derive(Debug, thiserror::Error)]
 pub enum SecretError {
-    /// The deployment exists, but its secret was not found.
+    /// Neither the state directory nor this node's drives yield the secret.
     #[error(
-        "the cluster secret of this deployment is not in {0}; set SARSEN_CLUSTER_SECRET or \
-         SARSEN_STATE_DIR"
+        "the cluster secret of this deployment is not in {file}, and {shortfall}: {}, or set \
+         SARSEN_STATE_DIR to a directory with its `cluster-secret` file",
+        shortfall.remedy()
     )]
-    Missing(String),
-    /// Too few shares are readable to reconstruct the secret.
-    #[error("too few shares on the drives are readable to reconstruct the cluster secret")]
-    TooFewShares,
-    /// The secret belongs to another deployment.
+    Unavailable {
+        /// The file in the state directory, and what is wrong with it if it exists.
+        file: String,
+        /// What is wrong with the copy on the drives.
+        shortfall: Shortfall,
+    },
+    /// The configured secret belongs to another deployment.
     #[error(
-        "the cluster secret in {0} does not decrypt the drives: it belongs to another deployment"
+        "the cluster secret in SARSEN_CLUSTER_SECRET does not decrypt the drives: it belongs to \
+         another deployment"
     )]
-    Mismatch(String),
-    /// The state directory cannot be used.
+    Mismatch,
+    /// The file that should supply the secret of a new deployment cannot be read.
     #[error("{}: {source}", path.display())]
     StateDirectory {
         /// The file.
@@ -43,156 +48,196 @@ pub enum SecretError {
     },
 }
 
-/// Where a node stores the cluster secret.
-#[derive(Clone)]
+/// Where a node keeps the unencrypted cluster secret.
+#[derive(Debug, Clone)]
 pub enum SecretLocation {
-    /// In `SARSEN_CLUSTER_SECRET`.
-    Configured(ClusterSecret),
-    /// In this file of the state directory.
+    /// In `SARSEN_CLUSTER_SECRET`. No copy is stored.
+    Configured,
+    /// In this file of a persistent state directory.
     File(PathBuf),
-    /// In Shamir shares on the drives.
-    Shares,
+    /// In shares on the drives, for lack of another persistent place.
+    Drives {
+        /// Why the state directory is not enough.
+        reason: String,
+        /// A file that lets the node restart without its peers for as long as it lasts.
+        cache: Option<PathBuf>,
+    },
 }
 
 impl fmt::Display for SecretLocation {
     fn fmt(&self, out: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Configured(_) => out.write_str("SARSEN_CLUSTER_SECRET"),
+            Self::Configured => out.write_str("SARSEN_CLUSTER_SECRET"),
             Self::File(path) => path.display().fmt(out),
-            Self::Shares => out.write_str("the shares on the drives"),
+            Self::Drives { .. } => out.write_str("the shares on the drives"),
         }
     }
 }
 
-impl SecretLocation {
-    /// Selects the location. A configured secret takes precedence over the state directory.
-    pub(crate) fn from_config(config: &Config) -> Self {
-        match (&config.cluster_secret, &config.state_dir) {
-            (Some(configured), _) => {
-                Self::Configured(ClusterSecret::from_bytes(*configured.expose()))
-            }
-            (None, Some(directory)) => Self::File(directory.join(FILE_NAME)),
-            (None, None) => Self::Shares,
+/// Returns whether `secret` is that of `drives`, which belong to one deployment.
+pub(crate) fn opens_drives(secret: &ClusterSecret, drives: &[DriveFormat]) -> bool {
+    let drive_secret = secret.drive_secret();
+    drives
+        .iter()
+        .any(|drive| drive.is_encrypted_with(&drive_secret))
+}
+
+/// The places in which a starting node looks for the cluster secret.
+pub(crate) struct SecretSources {
+    configured: Option<ClusterSecret>,
+    /// The state directory, or by default the node's directory in the home directory.
+    directory: Option<PathBuf>,
+    /// Whether the operator has named `directory`.
+    pub(super) has_state_dir: bool,
+    home_dir: Option<PathBuf>,
+    /// The configured root password.
+    pub(crate) password: Option<Secret>,
+}
+
+impl SecretSources {
+    pub(super) fn new(config: &Config, record: &DeploymentRecord) -> Self {
+        let configured = config.cluster_secret.as_ref();
+        Self {
+            configured: configured.map(|secret| ClusterSecret::from_bytes(*secret.expose())),
+            directory: record.directory(),
+            has_state_dir: config.state_dir.is_some(),
+            home_dir: config.home_dir.clone(),
+            password: config.root.as_ref().map(|root| root.secret_key.clone()),
         }
     }
 
-    /// Describes where the secret is and what to back up, for the banner and the backup command.
-    pub fn backup_advice(&self) -> String {
-        let location = match self {
-            Self::Configured(_) => "SARSEN_CLUSTER_SECRET or its _FILE form".to_owned(),
-            Self::File(_) => self.to_string(),
-            Self::Shares => {
-                return "on the drives (set SARSEN_STATE_DIR to get a file that you can back up)"
-                    .to_owned();
-            }
-        };
-        format!("in {location} (back this up: the drives cannot be read without it)")
+    fn file(&self) -> Option<PathBuf> {
+        Some(self.directory.as_ref()?.join(FILE_NAME))
     }
 
-    /// Returns the secret from the configuration or state directory, if it is there.
+    /// Returns the secret from the configuration or the state directory, without verifying it.
+    pub(crate) fn unverified(&self) -> Option<ClusterSecret> {
+        let from_file = || secret_file::read(&self.file()?).ok()?;
+        self.configured.clone().or_else(from_file)
+    }
+
+    /// Returns the secret that the operator has chosen for a new deployment. A file in the default
+    /// directory does not count: it remains from an earlier deployment on the same paths.
     ///
     /// # Errors
     ///
-    /// Fails if the secret is present but cannot be read or used.
-    pub(crate) fn load_external(&self) -> Result<Option<ClusterSecret>, SecretError> {
-        match self {
-            Self::Configured(configured) => Ok(Some(configured.clone())),
-            Self::File(path) => read(path).map_err(|source| state_dir_error(path, source)),
-            Self::Shares => Ok(None),
+    /// Fails if the file in the state directory cannot be read.
+    pub(crate) fn preset(&self) -> Result<Option<ClusterSecret>, SecretError> {
+        match self.file().filter(|_| self.has_state_dir) {
+            Some(path) if self.configured.is_none() => secret_file::read(&path)
+                .map_err(|source| SecretError::StateDirectory { path, source }),
+            _ => Ok(self.configured.clone()),
         }
     }
 
     /// Loads and verifies the secret of `drives`, which belong to one deployment. Writes nothing.
+    /// Blocks.
     pub(super) fn find(
         &self,
         drives: &[(&Path, &DriveFormat)],
     ) -> Result<ClusterSecret, SecretError> {
-        let Some(secret) = self.load_external()? else {
-            // This also covers a state directory that is configured for the first time.
-            let found = map_drives(drives, shares::read_from_drive).concat();
-            return ClusterSecret::combine(&found).ok_or_else(|| {
-                if found.is_empty() {
-                    SecretError::Missing(self.to_string())
-                } else {
-                    SecretError::TooFewShares
-                }
-            });
+        let formats = Vec::from_iter(drives.iter().map(|(_, drive)| DriveFormat::clone(drive)));
+        let is_valid = |secret: &ClusterSecret| opens_drives(secret, &formats);
+        if self.configured.is_some() {
+            let configured = self.configured.clone();
+            return configured.filter(is_valid).ok_or(SecretError::Mismatch);
+        }
+        let find_in = |directory: &PathBuf| {
+            let secrets = secret_file::read_all(directory);
+            secrets.into_iter().find(is_valid)
         };
-        let drive_secret = secret.drive_secret();
-        let is_valid = drives
-            .iter()
-            .any(|(_, format)| format.is_encrypted_with(&drive_secret));
-        let mismatch = || SecretError::Mismatch(self.to_string());
-        is_valid.then_some(secret).ok_or_else(mismatch)
+        let find_in_former = || self.former_directories(drives).iter().find_map(find_in);
+        let own = self.directory.as_ref().and_then(find_in);
+        if let Some(secret) = own.or_else(find_in_former) {
+            return Ok(secret);
+        }
+        let level_9 = map_drives(drives, shares::read_from_drive).concat();
+        if let Some(secret) = ClusterSecret::combine(&level_9).filter(is_valid) {
+            return Ok(secret);
+        }
+        let shares = read_drive_shares(drives);
+        let password = self.password.as_ref().map(Secret::expose);
+        let recovered = if shares.is_empty() && level_9.is_empty() {
+            Err(Shortfall::NoCopy)
+        } else {
+            secret_copies::recover(&secret_copies::combine_drives(&shares), password, is_valid)
+        };
+        let file = self.describe_file();
+        let secret = recovered.map_err(|shortfall| SecretError::Unavailable { file, shortfall })?;
+        tracing::info!("reconstructed the cluster secret from the drives");
+        Ok(secret)
     }
 
-    /// Durably stores the secret in the state directory, if one is used. Never overwrites another
-    /// secret.
-    pub(super) fn persist(&self, secret: &ClusterSecret) -> Result<(), SecretError> {
-        match (self.load_external()?, self) {
-            (Some(stored), _) if stored.bytes() != secret.bytes() => {
-                Err(SecretError::Mismatch(self.to_string()))
-            }
-            (None, Self::File(path)) => {
-                write(path, secret).map_err(|source| state_dir_error(path, source))?;
-                tracing::warn!(
-                    path = %path.display(),
-                    "stored the cluster secret (back this up: the drives cannot be read without it)"
-                );
-                Ok(())
-            }
-            _ => Ok(()),
+    /// Returns the default directories that the node had under another host name, with other drive
+    /// paths, or before it was given a state directory.
+    fn former_directories(&self, drives: &[(&Path, &DriveFormat)]) -> Vec<PathBuf> {
+        let (Some(home), Some((_, drive))) = (&self.home_dir, drives.first()) else {
+            return Vec::new();
+        };
+        let paths = absolute_paths(drives.iter().map(|(path, _)| *path));
+        find_former_directories(home, drive.identity.deployment, &paths)
+    }
+
+    fn describe_file(&self) -> String {
+        let Some(path) = self.file() else {
+            return "a state directory".to_owned();
+        };
+        let state = match secret_file::read(&path) {
+            Ok(None) => String::new(),
+            Ok(Some(_)) => " (that file does not decrypt the drives)".to_owned(),
+            Err(error) => format!(" ({error})"),
+        };
+        format!("{}{state}", path.display())
+    }
+
+    /// Stores the secret in the state directory, unless it is configured. Returns where it is safe.
+    /// `drives` are the node's drive directories that respond. Blocks.
+    pub(super) fn persist(&self, secret: &ClusterSecret, drives: &[PathBuf]) -> SecretLocation {
+        if self.configured.is_some() {
+            return SecretLocation::Configured;
+        }
+        let on_drives = |reason, cache| SecretLocation::Drives { reason, cache };
+        let Some(directory) = &self.directory else {
+            return on_drives("there is no home directory off the drives".to_owned(), None);
+        };
+        let (name, file) = (directory.display(), directory.join(FILE_NAME));
+        let resolved = resolve(directory);
+        if drives.iter().any(|it| resolved.starts_with(resolve(it))) {
+            let leak = file.exists().then_some(", and holds the whole secret");
+            let leak = leak.unwrap_or_default();
+            return on_drives(format!("{name} is inside a drive{leak}"), None);
+        }
+        if let Err(error) = secret_file::store(&file, secret) {
+            return on_drives(format!("{name} cannot be written: {error}"), None);
+        }
+        match secret_file::volatile_storage(directory, drives) {
+            Some(storage) => on_drives(format!("{name} is {storage}"), Some(file)),
+            None => SecretLocation::File(file),
         }
     }
 }
 
-/// Returns the cluster secret, if an operator command can read it on this machine.
+fn read_drive_shares(drives: &[(&Path, &DriveFormat)]) -> Vec<secret_copies::DriveShare> {
+    let read = |path: &Path, drive: &DriveFormat| {
+        secret_copies::read_file(drive.identity.deployment, path).unwrap_or_default()
+    };
+    map_drives(drives, read).concat()
+}
+
+/// Reconstructs this node's shares of the secret from its unopened drives. Blocks.
+pub(crate) fn read_node_shares(drives: &[(&Path, &DriveFormat)]) -> Vec<NodeShare> {
+    secret_copies::combine_drives(&read_drive_shares(drives))
+}
+
+/// Returns the cluster secret, if an operator command can read it on this machine. The drives are
+/// no source: they must not replace the root password.
 pub fn find_local_secret(contact: &RemoteNode) -> Option<ClusterSecret> {
-    let from_file = || read(&contact.state_dir.as_ref()?.join(FILE_NAME)).ok()?;
-    let from_shares = || {
-        let read_shares = |path: PathBuf| {
-            move || {
-                drive_format(&drive::inspect(&path))
-                    .map(|format| shares::read_from_drive(&path, format))
-            }
-        };
-        let reads = contact.drives.iter().cloned().map(read_shares).collect();
-        let found = run_parallel(reads, INSPECT_TIMEOUT).into_iter();
-        let found: Vec<_> = found.filter_map(Option::flatten).flatten().collect();
-        ClusterSecret::combine(&found)
+    let from_file = || {
+        let drives = absolute_paths(contact.drives.iter().map(PathBuf::as_path));
+        let (state_dir, home_dir) = (contact.state_dir.as_deref(), contact.home_dir.as_deref());
+        secret_file::read(&find_directory(state_dir, home_dir, &drives)?.join(FILE_NAME)).ok()?
     };
     let configured = contact.cluster_secret.as_ref();
     let configured = configured.map(|configured| ClusterSecret::from_bytes(*configured.expose()));
-    configured.or_else(from_file).or_else(from_shares)
-}
-
-fn state_dir_error(path: &Path, source: io::Error) -> SecretError {
-    let path = path.to_owned();
-    SecretError::StateDirectory { path, source }
-}
-
-fn read(path: &Path) -> io::Result<Option<ClusterSecret>> {
-    let text = match fs::read_to_string(path) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
-        text => text?,
-    };
-    let invalid = || io::Error::new(io::ErrorKind::InvalidData, "not 64 hexadecimal digits");
-    ClusterSecret::parse(&text).ok_or_else(invalid).map(Some)
-}
-
-fn write(path: &Path, secret: &ClusterSecret) -> io::Result<()> {
-    let directory = std::path::absolute(path.parent().unwrap_or(path))?;
-    let created_dirs = directory
-        .ancestors()
-        .take_while(|path| !path.exists())
-        .count();
-    fs::create_dir_all(&directory)?;
-    let file = AtomicFile::create(path, 0o600)?;
-    file.as_file().write_all(secret.to_hex().as_bytes())?;
-    // A secret that another process has just written must not be replaced.
-    file.commit_new()?;
-    directory
-        .ancestors()
-        .take(created_dirs)
-        .try_for_each(sync_parent)
+    configured.or_else(from_file)
 }

@@ -1,18 +1,18 @@
-//! Stores the cluster secret as Shamir shares on a node's drives (decisions 0003 and 0020).
+//! The unencrypted shares of the cluster secret at format level 9 (decision 0003).
+//!
+//! Release 0.1 needs them if it has no state directory. Existing ones therefore follow the drives
+//! until the upgrade is finalized. A node that has none never gets any.
 //!
 //! A share file is `share ‖ … ‖ checksum (32)`. It holds several shares during redistribution.
 
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use cluster_state::Share;
 use drive::{BootstrapFile, Drive, DriveFormat};
-use futures_util::future::BoxFuture;
-use tokio::task::spawn_blocking;
 use types::DeploymentId;
 
-use crate::drives::discovery::{SecretLocation, Topology, bootstrap_files};
+use crate::drives::discovery::{Topology, bootstrap_files};
 use crate::drives::drive_handle::DriveHandle;
 
 fn checksum(deployment: DeploymentId, shares: &[u8]) -> [u8; 32] {
@@ -55,34 +55,7 @@ fn threshold(drives: usize) -> u8 {
     u8::try_from(drives.div_ceil(2)).unwrap_or(u8::MAX)
 }
 
-/// Returns the local drives that should hold shares.
-pub(super) fn share_holders(topology: &Topology) -> Vec<Arc<DriveHandle>> {
-    topology
-        .local_handles()
-        .filter(|handle| handle.stores_state())
-        .cloned()
-        .collect()
-}
-
-/// Redistributes the shares to match the current drives. Returns whether that succeeded.
-pub(crate) fn update_shares(topology: &Arc<Topology>) -> BoxFuture<'_, bool> {
-    Box::pin(async move {
-        let topology = Arc::clone(topology);
-        // A panic leaves the existing shares in place.
-        spawn_blocking(move || topology.redistribute_shares())
-            .await
-            .unwrap_or(false)
-    })
-}
-
 impl Topology {
-    /// Returns the share file for a new local drive, if the secret is stored in shares.
-    pub(crate) fn initial_share_file(&self, number: u16) -> Option<Vec<u8>> {
-        let share = self.share_for(self.drive(number)?, &share_holders(self))?;
-        matches!(self.secret_location, SecretLocation::Shares)
-            .then(|| encode_file(self.deployment, &[share]))
-    }
-
     fn share_for(&self, handle: &Arc<DriveHandle>, holders: &[Arc<DriveHandle>]) -> Option<Share> {
         let index = holders
             .iter()
@@ -90,34 +63,22 @@ impl Topology {
         Some(self.secret.share(index, threshold(holders.len())))
     }
 
-    /// Calls [`Self::distribute_shares`] for the current holders.
-    pub(super) fn redistribute_shares(&self) -> bool {
-        let _exclusive = self.share_lock.lock();
-        self.distribute_shares(&share_holders(self))
+    /// Overwrites and removes the shares on the open drives. Returns whether that succeeded.
+    pub(super) fn remove_level_9_shares(&self) -> bool {
+        let remove = |path: &Path| bootstrap_files::write(BootstrapFile::SecretShare, path, &[]);
+        let is_removed = !self.on_open_drives(|_| remove).contains(&Some(false));
+        if is_removed {
+            tracing::info!("removed the unencrypted shares of the cluster secret from the drives");
+        }
+        is_removed
     }
 
     /// Writes a share to each of `holders`. Returns whether all writes to open drives succeeded.
     ///
     /// Old shares are removed only once each of `holders` has its new one, because until then they
     /// may be the only way to reconstruct the secret.
-    pub(super) fn distribute_shares(&self, holders: &[Arc<DriveHandle>]) -> bool {
+    pub(super) fn distribute_level_9_shares(&self, holders: &[Arc<DriveHandle>]) -> bool {
         let deployment = self.deployment;
-        let has_shares =
-            self.on_open_drives(|_| move |path: &Path| !read_shares(deployment, path).is_empty());
-        let has_any = has_shares.contains(&Some(true));
-        self.has_shares.store(has_any, Ordering::Relaxed);
-        match (&self.secret_location, has_any) {
-            (SecretLocation::Shares, true) => {}
-            (SecretLocation::Shares, false) => {
-                tracing::warn!("storing the cluster secret in shares on this node's drives");
-            }
-            (location, true) => {
-                tracing::warn!(%location, "drives still hold shares of the cluster secret; back up the secret, then \
-                     remove sarsen.share* from each drive");
-                return true;
-            }
-            (_, false) => return true,
-        }
         let local = Vec::from_iter(self.local_handles());
         let written = self.on_open_drives(|handle| {
             let expected = self.share_for(handle, holders);
@@ -154,20 +115,5 @@ impl Topology {
             }
         });
         !cleared.contains(&Some(false))
-    }
-
-    /// Warns on a new node that the cluster secret can be recovered from its drives alone.
-    pub(super) fn warn_if_secret_on_drives(&self) {
-        if !self.fresh || !matches!(self.secret_location, SecretLocation::Shares) {
-            return;
-        }
-        let location = match threshold(self.local_handles().count()) {
-            1 => "in full on each drive".to_owned(),
-            needed => format!("in shares on the drives, any {needed} of which reveal it"),
-        };
-        tracing::warn!(
-            "the cluster secret is stored {location}; set SARSEN_STATE_DIR to keep it off the \
-             drives"
-        );
     }
 }

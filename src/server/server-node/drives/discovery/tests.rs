@@ -20,7 +20,10 @@ fn config(dir: &Path) -> Config {
     };
     let urls = (1..=4).flat_map(|drive| (1..=3).map(move |node| url(drive, node)));
     let command = ["sarsen", "server"].map(OsString::from);
-    let variables = BTreeMap::from([("SARSEN_DEV".to_owned(), "on".to_owned())]);
+    let variables = BTreeMap::from([
+        ("SARSEN_DEV".to_owned(), "on".to_owned()),
+        ("SARSEN_CLUSTER_SECRET".to_owned(), "07".repeat(32)),
+    ]);
     load(command.into_iter().chain(urls), &variables).unwrap()
 }
 
@@ -148,6 +151,18 @@ fn formats_replacements_at_startup_without_intact_majority() {
     assert_eq!(topology.open_drives().len(), 4);
 }
 
+/// Returns whether these drives of node 1 yield its shares in `sarsen.secret`, and the secret from
+/// those of level 9.
+fn recoverable(dir: &Path, drives: &[usize]) -> (bool, bool) {
+    let paths = Vec::from_iter(drives.iter().map(|drive| dir.join(format!("1/{drive}"))));
+    let found = Vec::from_iter(paths.iter().map(|path| drive::inspect(path)));
+    let formats = found.iter().map(|found| drive_format(found).unwrap());
+    let drives = Vec::from_iter(paths.iter().map(PathBuf::as_path).zip(formats));
+    let level_9 = bootstrap_files::map_drives(&drives, shares::read_from_drive).concat();
+    let has_secret = ClusterSecret::combine(&level_9).is_some();
+    (!read_node_shares(&drives).is_empty(), has_secret)
+}
+
 /// Simulates the change of threshold when drives are added or removed.
 #[test]
 fn secret_survives_any_drive_failure_during_redistribution() {
@@ -155,31 +170,33 @@ fn secret_survives_any_drive_failure_during_redistribution() {
         let dir = tempfile::tempdir().unwrap();
         let topology = start(dir.path(), 1, Some(DEPLOYMENT)).unwrap();
         let all: Vec<_> = topology.local_handles().cloned().collect();
-        let path = |drive: usize| dir.path().join(format!("1/{drive}"));
-        let recovers_secret = |drives: &[usize]| {
-            let found: Vec<_> = drives
-                .iter()
-                .map(|drive| (path(*drive), drive::inspect(&path(*drive))))
-                .collect();
-            let found = found
-                .iter()
-                .map(|(path, found)| (&**path, drive_format(found).unwrap()));
-            topology
-                .secret_location
-                .find(&found.collect::<Vec<_>>())
-                .is_ok()
-        };
+        let recovers_secret = |drives: &[usize]| recoverable(dir.path(), drives).1;
         let (from, to) = [(&all[..], &all[..2]), (&all[..2], &all[..])][step];
-        assert!(topology.distribute_shares(from));
-        let obstacle = path(failing).join("sarsen.share.new");
+        assert!(topology.distribute_level_9_shares(from));
+        let obstacle = dir.path().join(format!("1/{failing}/sarsen.share.new"));
         fs::create_dir(&obstacle).unwrap();
-        assert!(!topology.distribute_shares(to), "{failing} {step}");
+        assert!(!topology.distribute_level_9_shares(to), "{failing} {step}");
         assert!(recovers_secret(&[1, 2]), "{failing} {step}");
         fs::remove_dir(obstacle).unwrap();
-        assert!(topology.distribute_shares(to));
+        assert!(topology.distribute_level_9_shares(to));
         let recovered = (recovers_secret(&[1]), recovers_secret(&[3, 4]));
         assert_eq!(recovered, (step == 0, step == 1), "{failing} {step}");
     }
+}
+
+#[test]
+fn old_copies_stay_until_peers_confirm_the_new_ones() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut topology = start(dir.path(), 1, Some(DEPLOYMENT)).unwrap();
+    topology.secret_location = SecretLocation::File(dir.path().join("cluster-secret"));
+    assert!(topology.distribute_level_9_shares(&topology.share_holders()));
+    for password in ["first", "second"] {
+        let stored = topology.store_secret(&topology.secret, password, drive::FormatLevel::V10);
+        assert_eq!((stored.is_written, stored.is_confirmed), (true, false));
+    }
+    assert_eq!(recoverable(dir.path(), &[1, 2]), (true, true));
+    let held = secret_copies::read_file(DEPLOYMENT, &dir.path().join("1/1")).unwrap();
+    assert_eq!(held.iter().filter(|share| share.is_encrypted()).count(), 2);
 }
 
 #[test]

@@ -278,7 +278,7 @@ async fn report_higher_position(fixture: &mut Fixture, index: u8) -> u64 {
         secret: topology.secret.clone(),
         secret_location: topology.secret_location.clone(),
         row_cache: Default::default(),
-        has_shares: false.into(),
+        secret_store: <_>::default(),
         record_dir: None,
         required_keys: <_>::default(),
         node_id: topology.node_id,
@@ -287,7 +287,6 @@ async fn report_higher_position(fixture: &mut Fixture, index: u8) -> u64 {
             ..<_>::default()
         },
         released_drives: <_>::default(),
-        share_lock: <_>::default(),
         fresh: topology.fresh,
         arguments: topology.arguments.clone(),
         parity: topology.parity,
