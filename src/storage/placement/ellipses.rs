@@ -4,12 +4,16 @@ use crate::error::Error;
 
 /// Maximum number of drives in one pattern. Bounds the memory that a typo can allocate.
 pub(crate) const DRIVES_MAX: usize = 65_536;
+/// Maximum of a pattern's length in bytes times its number of drives, which is about the size of
+/// its expansion.
+const EXPANSION_LEN_MAX: usize = 8 << 20;
 
 /// Expands the ellipses in an argument. An argument without any expands to itself.
 ///
 /// # Errors
 ///
-/// Fails if an ellipsis is malformed or reversed, or if there are more than 65,536 results.
+/// Fails if an ellipsis is malformed or reversed, or if there are more than 65,536 results or
+/// 8 MiB of them.
 pub fn expand(argument: &str) -> Result<Vec<String>, Error> {
     if Pattern::is_pattern(argument) {
         Ok(Pattern::parse(argument)?.expand())
@@ -51,7 +55,7 @@ impl Pattern {
             let (body, next) = after.split_once('}').ok_or_else(invalid)?;
             let values = expand_range(argument, body)?;
             drives = drives.saturating_mul(values.len());
-            if drives > DRIVES_MAX {
+            if drives > max_drives(argument) {
                 return Err(too_many_drives(argument));
             }
             prefixes.push(prefix.to_owned());
@@ -102,10 +106,15 @@ impl Pattern {
     }
 }
 
+/// Returns the most drives to which a pattern of this length may expand.
+fn max_drives(argument: &str) -> usize {
+    DRIVES_MAX.min(EXPANSION_LEN_MAX / argument.len().max(1))
+}
+
 fn too_many_drives(argument: &str) -> Error {
     Error::TooManyDrives {
         argument: argument.to_owned(),
-        max: DRIVES_MAX,
+        max: max_drives(argument),
     }
 }
 
@@ -131,7 +140,7 @@ fn expand_range(argument: &str, body: &str) -> Result<Vec<String>, Error> {
             last: last.to_owned(),
         });
     }
-    if to - from >= DRIVES_MAX as u64 {
+    if to - from >= max_drives(argument) as u64 {
         return Err(too_many_drives(argument));
     }
     let padded = last.starts_with('0') || (first.len() > 1 && first.starts_with('0'));
@@ -218,6 +227,23 @@ mod tests {
                 .map(|pattern| pattern.expand())
                 .unwrap_err();
             assert_eq!(error, too_many_drives(argument), "{argument}");
+        }
+    }
+
+    #[test]
+    fn long_pattern_expands_to_fewer_drives() {
+        let (long, zeros) = ("x".repeat(10_000), "0".repeat(10_000));
+        assert_eq!(expand(&format!("/{long}{{1...800}}")).len(), 800);
+        for argument in [
+            format!("/{long}{{1...65536}}"),
+            format!("/{{1...40}}{{1...40}}{long}"),
+            format!("/{{1...{zeros}65536}}"),
+        ] {
+            let parsed = Pattern::parse(&argument).map(|pattern| pattern.drive_count());
+            assert!(matches!(
+                parsed,
+                Err(Error::TooManyDrives { max: ..840, .. })
+            ));
         }
     }
 
