@@ -23,7 +23,7 @@ use types::{Geometry, NodeId};
 use crate::drives::initial_layout::choose_code;
 
 pub(crate) use arguments::{Argument, Arguments, DriveName};
-pub(crate) use file::{LocalCopies, short_hash, write_registry};
+pub(crate) use file::{LocalCopies, short_hash, write_initial_registry, write_registry};
 
 /// The node of the placeholder that keeps the number of a removed drive.
 pub(crate) const NO_NODE: NodeId = NodeId::new(0);

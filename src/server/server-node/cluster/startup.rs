@@ -27,7 +27,7 @@ use crate::cluster::handle::{ClusterHandle, StatusPublisher};
 use crate::cluster::local_drives::DriveSync;
 use crate::cluster::messages::BootstrapDecision;
 use crate::cluster::node_ca::CaManager;
-use crate::cluster::registry::{Registry, write_registry};
+use crate::cluster::registry::{Registry, write_initial_registry};
 use crate::cluster::registry_sync::{PeerSync, fetch_registry, reject_removed_nodes};
 use crate::cluster::relay::Relay;
 use crate::cluster::resolved_config::{Resolver, format_addresses};
@@ -643,7 +643,7 @@ async fn join_or_bootstrap(
         let registry = node_config.registry.to_json();
         let write = move || {
             for path in blanks {
-                write_registry(&path, &registry);
+                write_initial_registry(&path, &registry);
             }
         };
         spawn_blocking(write)

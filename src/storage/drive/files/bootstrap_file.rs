@@ -64,22 +64,30 @@ impl BootstrapFile {
         }
     }
 
-    /// Replaces the file in the directory `path`, atomically and durably. The directory is created
-    /// if necessary for the acceptor state and the registry.
+    /// Replaces the file on the drive at `path`, atomically and durably.
     ///
     /// # Errors
     ///
-    /// Fails on I/O errors. The other files also require a formatted drive, so that they are never
-    /// written beneath a missing mount.
+    /// Fails on I/O errors, and unless the drive is formatted, so that nothing is written beneath a
+    /// missing mount. The acceptor state is exempt: it exists only before the drives do.
     pub fn write(self, path: &Path, bytes: &[u8]) -> io::Result<()> {
-        let needs_drive = !matches!(self, Self::AcceptorState | Self::Registry);
-        if !needs_drive {
-            super::format::create_directories(path)?;
+        if self == Self::AcceptorState {
+            return self.write_before_format(path, bytes);
         }
         let root = open_root(path).map_err(|found| io::Error::other(found.to_string()))?;
-        if needs_drive {
-            fs_util::open_file(&root, super::identity::FILE_NAME)?;
-        }
+        fs_util::open_file(&root, super::identity::FILE_NAME)?;
+        Ok(self.set(&root, Some(bytes))?)
+    }
+
+    /// Like [`Self::write`], but the directory need not be a drive yet, and is created if necessary.
+    /// Only for a node that is starting.
+    ///
+    /// # Errors
+    ///
+    /// Fails on I/O errors.
+    pub fn write_before_format(self, path: &Path, bytes: &[u8]) -> io::Result<()> {
+        super::format::create_directories(path)?;
+        let root = open_root(path).map_err(|found| io::Error::other(found.to_string()))?;
         Ok(self.set(&root, Some(bytes))?)
     }
 
@@ -248,6 +256,17 @@ mod tests {
     use super::*;
 
     #[test]
+    fn write_creates_nothing_where_the_drive_has_vanished() {
+        let dir = TempDir::new();
+        for kind in [BootstrapFile::Registry, BootstrapFile::MasterKeys] {
+            for path in [dir.path().join("data"), dir.path().to_owned()] {
+                assert!(kind.write(&path, b"content").is_err());
+            }
+        }
+        assert_eq!(std::fs::read_dir(dir.path()).unwrap().count(), 0);
+    }
+
+    #[test]
     fn bootstrap_files_persist_and_directory_counts_as_empty() {
         let dir = TempDir::new();
         let path = dir.path().join("a/b");
@@ -259,7 +278,7 @@ mod tests {
             );
             assert_eq!(kind.read(&path).unwrap(), None);
             for content in [&b"one"[..], b"another"] {
-                kind.write(&path, content).unwrap();
+                kind.write_before_format(&path, content).unwrap();
                 assert_eq!(kind.read(&path).unwrap().as_deref(), Some(content));
                 assert!(matches!(inspect(&path), PathState::Empty { .. }));
             }

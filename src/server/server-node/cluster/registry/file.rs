@@ -1,6 +1,7 @@
 //! The copies of the registry that a node reads before it opens its drives.
 
 use std::collections::BTreeMap;
+use std::io;
 use std::path::{Path, PathBuf};
 
 use drive::{BootstrapFile, Identity, inspect};
@@ -63,9 +64,19 @@ pub(crate) fn short_hash(text: &str) -> String {
     hex::encode(&Sha256::digest(text)[..8])
 }
 
-/// Writes a JSON registry to one directory, and returns whether that succeeded. Blocks.
+/// Writes a JSON registry to one drive, and returns whether that succeeded. Blocks.
 pub(crate) fn write_registry(path: &Path, text: &str) -> bool {
     let written = BootstrapFile::Registry.write(path, &encode_registry_file(text));
+    log_failure(path, written)
+}
+
+/// Like [`write_registry`], for a directory that a starting node is about to format.
+pub(crate) fn write_initial_registry(path: &Path, text: &str) -> bool {
+    let written = BootstrapFile::Registry.write_before_format(path, &encode_registry_file(text));
+    log_failure(path, written)
+}
+
+fn log_failure(path: &Path, written: io::Result<()>) -> bool {
     if let Err(error) = &written {
         tracing::warn!(path = %path.display(), %error, "failed to write the cluster registry");
     }

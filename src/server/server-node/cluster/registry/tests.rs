@@ -203,7 +203,7 @@ fn loads_newest_registry_of_recorded_or_most_common_deployment() {
             ..Registry::default()
         };
         let path = dir.path().join(revision.to_string());
-        assert!(write_registry(&path, &registry.to_json()));
+        assert!(write_initial_registry(&path, &registry.to_json()));
         path
     });
     let copies = LocalCopies::read(paths.iter());
