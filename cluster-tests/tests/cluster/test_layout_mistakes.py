@@ -185,14 +185,14 @@ def test_node_votes_again_after_its_cluster_state_drives_were_given_up(drives, d
         second.start().bucket()
 
 
-def test_decommission_that_leaves_a_single_point_of_failure_needs_confirmation():
+def test_decommission_that_lowers_fault_tolerance_needs_confirmation():
     with Lab(3, 1) as lab:
         first = lab.start().nodes[0]
         new = lab.new_node(4)
         layout.run(first, "add", f"{new.endpoint}{new.home}/drive{{1...4}}")
         new.start()
         layout.wait_until_online(first)
-        with pytest.raises(AssertionError, match="a single failure would stop reads or writes"):
+        with pytest.raises(AssertionError, match="fewer failures would be tolerated"):
             layout.decommission(first, "start", 0)
         assert layout.status(first)["settled"]
 

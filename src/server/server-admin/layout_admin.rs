@@ -144,7 +144,13 @@ pub(crate) fn describe_error(error: PreviewError, layout: &Layout, drives: &Driv
     let subject = layout.present_drives().find_map(|(number, entry)| {
         let drive = drives.get(&number)?;
         match error {
-            PreviewError::Offline(offline) if offline == number => Some(&drive.endpoint),
+            PreviewError::Offline(named)
+            | PreviewError::NeededByPreviousRows(named)
+            | PreviewError::NoWorkingSpace { drive: named, .. }
+                if named == number =>
+            {
+                Some(&drive.endpoint)
+            }
             PreviewError::Plan(PlanError::NoSpace(full)) if full == usize::from(number) => {
                 Some(&drive.endpoint)
             }

@@ -18,3 +18,4 @@ pub mod setup_file;
 mod speedtest;
 pub mod update;
 mod width_admin;
+mod width_obstacles;

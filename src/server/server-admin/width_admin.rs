@@ -211,16 +211,6 @@ fn strength(summary: &Summary) -> impl Ord {
     )
 }
 
-/// Returns whether objects of `bytes`, spread evenly over the slots, fit on the rows of `layout`.
-/// Drives of unknown size are assumed to have space.
-pub(crate) fn fits_rows(layout: &Layout, geometry: Geometry, facts: &Facts, bytes: u64) -> bool {
-    let per_position = bytes / (geometry.data() * layout.rows.len()).max(1) as u64;
-    let mut drives = facts.drives.iter().zip(layout.position_counts());
-    drives.all(|(drive, count)| {
-        drive.capacity == 0 || per_position.saturating_mul(count as u64) <= drive.capacity
-    })
-}
-
 #[cfg(test)]
 mod tests {
     use layout::DriveFacts;
@@ -244,6 +234,7 @@ mod tests {
             geometry: layout.classes(configured).standard,
             drives: vec![drive; nodes.len()],
             shard_bytes: vec![1000; 1024],
+            record_bytes: 0,
             now_ms: 0,
         };
         let edits = Edits {
@@ -318,22 +309,5 @@ mod tests {
         assert_eq!(width_after(9, 10, 10), Some(9));
         assert_eq!(width_after(4, 1, 1), None);
         assert_eq!(width_after(4, 0, 4), None);
-    }
-
-    #[test]
-    fn objects_fit_the_previous_rows_up_to_the_size_of_their_drives() {
-        let geometry = Geometry::new(1, 0).unwrap();
-        let drive = layout::DriveFacts {
-            capacity: 1 << 30,
-            ..<_>::default()
-        };
-        let facts = Facts {
-            geometry,
-            drives: vec![drive; 4],
-            shard_bytes: Vec::new(),
-            now_ms: 0,
-        };
-        let fits = |bytes| fits_rows(&Layout::new(1, 0, [1]), geometry, &facts, bytes);
-        assert!(fits(1 << 30) && !fits(3 << 29));
     }
 }

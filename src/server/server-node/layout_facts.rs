@@ -4,8 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use layout::{DriveFacts, DriveRole, Facts, Layout};
+use layout::{DriveFacts, DriveRole, Facts, Layout, PreviewError, RECORD_BYTES};
 use membership::NodeDriveStatus;
+use types::Slot;
 
 use crate::bucket_usage::{UnknownSlotUsage, bytes_per_position};
 use crate::drives::sharing::space_shares;
@@ -48,6 +49,7 @@ pub fn observe(node: &LocalNode, layout: &Layout) -> Facts {
         geometry: layout.classes(node.store.parity()).standard,
         drives: drives.collect(),
         shard_bytes: Vec::new(),
+        record_bytes: 0,
         now_ms: node.cluster_state.now().as_millis(),
     }
 }
@@ -60,31 +62,72 @@ pub fn observe(node: &LocalNode, layout: &Layout) -> Facts {
 /// Fails if too few drives report the size of some slot.
 pub fn measure<'a>(
     node: &'a LocalNode,
-
     layout: &'a Layout,
-    mut facts: Facts,
+    facts: Facts,
 ) -> BoxFuture<'a, Result<Facts, UnknownSlotUsage>> {
     Box::pin(async move {
-        let client = node.admin_client.as_ref();
-        facts.shard_bytes = bytes_per_position(client, &node.topology, layout).await?;
-        let mut stored = BTreeMap::new();
-        add_stored_bytes(&mut stored, layout, &facts.shard_bytes);
-        // An outage of the previous rows must not prevent the repair of the new ones.
-        if let Some(previous) = layout.previous_layout()
-            && let Ok(sizes) = bytes_per_position(client, &node.topology, &previous).await
-        {
-            add_stored_bytes(&mut stored, &previous, &sizes);
-            let data = previous.classes(node.store.parity()).standard.data() as u64;
-            for (bytes, arriving) in facts.shard_bytes.iter_mut().zip(sizes) {
-                *bytes += arriving * data / facts.geometry.data() as u64;
+        let (mut facts, previous) = measure_rows(node, layout, facts).await?;
+        if let Some(previous) = previous {
+            let arriving = previous.recoded(facts.geometry).shard_bytes;
+            for (bytes, arriving) in facts.shard_bytes.iter_mut().zip(arriving) {
+                *bytes += arriving;
             }
-        }
-        let capacities = drive_capacities(&stored, &node.drive_reports());
-        for (number, drive) in (0..).zip(&mut facts.drives) {
-            drive.capacity = capacities.get(&number).copied().unwrap_or(0);
         }
         Ok(facts)
     })
+}
+
+/// Checks that the keys that a change of width has rewritten fit in the previous rows again. That is
+/// assumed if the rows cannot be measured, because a cancellation must stay possible.
+///
+/// # Errors
+///
+/// See [`Layout::check_space_to_cancel`].
+pub fn check_space_to_cancel<'a>(
+    node: &'a LocalNode,
+    layout: &'a Layout,
+) -> BoxFuture<'a, Result<(), PreviewError>> {
+    Box::pin(async move {
+        match measure_rows(node, layout, observe(node, layout)).await {
+            Ok((facts, Some(previous))) => {
+                layout.check_space_to_cancel(&facts, previous.geometry, &previous.shard_bytes)
+            }
+            Ok((_, None)) | Err(_) => Ok(()),
+        }
+    })
+}
+
+/// Measures the drives, and what the current rows store. The second result describes the previous
+/// rows, if there are any and they respond.
+async fn measure_rows(
+    node: &LocalNode,
+    layout: &Layout,
+    mut facts: Facts,
+) -> Result<(Facts, Option<Facts>), UnknownSlotUsage> {
+    let client = node.admin_client.as_ref();
+    facts.shard_bytes = bytes_per_position(client, &node.topology, layout).await?;
+    let buckets = node.usage.borrow().buckets();
+    let records: u64 = buckets.values().map(|usage| usage.charged.objects).sum();
+    facts.record_bytes = records.saturating_mul(RECORD_BYTES) / u64::from(Slot::COUNT);
+    let mut stored = BTreeMap::new();
+    add_stored_bytes(&mut stored, layout, &facts.shard_bytes);
+    let mut previous_facts = None;
+    // An outage of the previous rows must not prevent the repair of the new ones.
+    if let Some(previous) = layout.previous_layout()
+        && let Ok(shard_bytes) = bytes_per_position(client, &node.topology, &previous).await
+    {
+        add_stored_bytes(&mut stored, &previous, &shard_bytes);
+        previous_facts = Some(Facts {
+            geometry: previous.classes(node.store.parity()).standard,
+            shard_bytes,
+            ..facts.clone()
+        });
+    }
+    let capacities = drive_capacities(&stored, &node.drive_reports());
+    for (number, drive) in (0..).zip(&mut facts.drives) {
+        drive.capacity = capacities.get(&number).copied().unwrap_or(0);
+    }
+    Ok((facts, previous_facts))
 }
 
 /// Adds the shards of each slot to the totals of its drives.

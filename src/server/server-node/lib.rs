@@ -13,6 +13,7 @@
 pub mod bucket_usage;
 pub mod ca_rotation;
 pub mod cluster;
+pub mod drive_space;
 pub mod drives;
 pub mod fault_tolerance;
 pub mod heal_jobs;

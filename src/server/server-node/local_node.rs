@@ -66,7 +66,7 @@ pub struct SetupStatus {
     pub error: Option<String>,
 }
 
-/// What the Raft leader has found by planning changes to a layout.
+/// What a node has found while relocating keys and, as the Raft leader, by planning changes.
 #[derive(Debug, Clone, Default, serde::Serialize, serde::Deserialize)]
 #[serde(default)]
 pub struct LayoutReport {
@@ -74,6 +74,10 @@ pub struct LayoutReport {
     pub repair_blocker: Option<String>,
     /// The usable capacity that `admin layout apply` would add.
     pub gain_percent: u64,
+    /// See [`store::RelocationObstacles::space_shortages`].
+    pub space_shortages: std::collections::BTreeMap<u16, u64>,
+    /// See [`store::RelocationObstacles::error`].
+    pub relocation_error: Option<String>,
 }
 
 /// Shared handles to the components of the running node.

@@ -5,10 +5,11 @@ use std::error::Error;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use cluster_state::{Command, State};
+use cluster_state::Command;
 use futures_util::future::BoxFuture;
 use layout::{DriveFacts, Edits, Facts, Layout, LayoutChange, RepairPolicy};
 use maintenance::MaintenanceConfigWatch;
+use rollout::RolloutState;
 use support::Backoff;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
@@ -20,6 +21,8 @@ use crate::local_node::{LayoutReport, LocalNode};
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The delays between attempts while neither the plan nor the offline drives change.
 const RETRY_BACKOFF: Backoff = Backoff::new(POLL_INTERVAL, Duration::from_mins(5));
+/// How long the delays do not run for the node that has its turn in a rolling update or restart.
+const TURN_EXEMPTION: Duration = Duration::from_hours(1);
 /// How often the leader checks whether a new plan would gain capacity.
 const GAIN_CHECK_INTERVAL: Duration = Duration::from_hours(1);
 
@@ -40,14 +43,34 @@ pub fn run(node: Arc<LocalNode>, config: MaintenanceConfigWatch) -> BoxFuture<'s
             } else {
                 monitor = LayoutMonitor::default();
             }
-            node.layout_report.lock().clone_from(&monitor.report);
+            let obstacles = node.store.relocator().obstacles();
+            *node.layout_report.lock() = LayoutReport {
+                space_shortages: obstacles.space_shortages,
+                relocation_error: obstacles.error.map(|error| error.to_string()),
+                ..monitor.report.clone()
+            };
         }
     })
 }
 
-/// Returns whether a node may be offline on purpose, so that its drives are not given up.
-pub fn is_in_maintenance(state: &State, node: u64) -> bool {
-    state.rollouts.unfinished().is_some() || state.rollouts.drained.contains(&node)
+/// A reason for a node to be offline on purpose, so that its drives are not given up.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Exemption {
+    /// It has its turn in a rolling update or restart. This lasts at most an hour.
+    Turn,
+    /// An operator has drained it for maintenance.
+    Drained,
+}
+
+impl Exemption {
+    /// Returns the exemption of a node.
+    pub fn of(rollouts: &RolloutState, node: u64) -> Option<Self> {
+        if rollouts.drained.contains(&node) {
+            return Some(Self::Drained);
+        }
+        let (turn, _) = rollouts.unfinished()?.turn()?;
+        (turn == node).then_some(Self::Turn)
+    }
 }
 
 /// Measures how long a drive has been offline without interruption.
@@ -56,13 +79,19 @@ struct OutageTimer {
     offline_since: Option<Instant>,
     /// When its node was last seen offline.
     node_offline_at: Option<Instant>,
+    /// When it was first seen offline during a turn of its node.
+    turn_since: Option<Instant>,
 }
 
 impl OutageTimer {
     /// Records an observation, and sets the duration in it.
-    fn update(&mut self, drive: &mut DriveFacts, is_in_maintenance: bool, now: Instant) {
-        if drive.offline_for.is_none() || is_in_maintenance {
+    fn update(&mut self, drive: &mut DriveFacts, exemption: Option<Exemption>, now: Instant) {
+        if drive.offline_for.is_none() || exemption == Some(Exemption::Drained) {
             *self = Self::default();
+            return;
+        }
+        if exemption.is_some() && now - *self.turn_since.get_or_insert(now) < TURN_EXEMPTION {
+            (self.offline_since, self.node_offline_at) = (None, None);
             return;
         }
         let since = *self.offline_since.get_or_insert(now);
@@ -94,7 +123,7 @@ impl LayoutMonitor {
         for ((number, entry), drive) in (0..).zip(&layout.drives).zip(&mut facts.drives) {
             self.timers.entry(number).or_default().update(
                 drive,
-                is_in_maintenance(&state, entry.node),
+                Exemption::of(&state.rollouts, entry.node),
                 now,
             );
         }
@@ -182,10 +211,12 @@ async fn estimate_gain(node: &LocalNode, layout: &Layout, facts: Facts) -> Optio
 
 #[cfg(test)]
 mod tests {
+    use rollout::{Gates, Goal, Participant, Phase, Rollout, Status};
+
     use super::*;
 
     /// Returns the outage in minutes after one observation per minute: `.` online, `d` drive
-    /// offline, `n` node offline, `m` node offline for maintenance.
+    /// offline, `n` node offline, `m` node drained for maintenance, `t` node offline in its turn.
     fn outage_after(observations: &str) -> Option<u64> {
         let (mut timer, mut drive, mut now) = (
             OutageTimer::default(),
@@ -195,8 +226,13 @@ mod tests {
         for observation in observations.chars() {
             now += Duration::from_mins(1);
             drive.offline_for = (observation != '.').then_some(Duration::ZERO);
-            drive.is_node_offline = "nm".contains(observation);
-            timer.update(&mut drive, observation == 'm', now);
+            drive.is_node_offline = "nmt".contains(observation);
+            let exemption = match observation {
+                'm' => Some(Exemption::Drained),
+                't' => Some(Exemption::Turn),
+                _ => None,
+            };
+            timer.update(&mut drive, exemption, now);
         }
         drive.offline_for.map(|outage| outage.as_secs() / 60)
     }
@@ -212,6 +248,51 @@ mod tests {
     fn maintenance_does_not_count_as_an_outage() {
         assert_eq!(outage_after("nnnmmm"), Some(0));
         assert_eq!(outage_after("nnnmmmnn"), Some(1));
+    }
+
+    #[test]
+    fn turn_in_an_update_is_exempt_for_an_hour() {
+        assert_eq!(outage_after(&"t".repeat(60)), Some(0));
+        assert_eq!(outage_after(&"t".repeat(71)), Some(10));
+        assert_eq!(outage_after(&format!("{}.tt", "t".repeat(71))), Some(0));
+        assert_eq!(outage_after(&"m".repeat(71)), Some(0));
+    }
+
+    #[test]
+    fn unfinished_update_exempts_only_the_node_that_has_its_turn() {
+        let exemptions = |status, phase| {
+            let participant = |phase| Participant {
+                phase,
+                task: 1,
+                from_version: String::new(),
+                incarnation: 1,
+                drives: 1,
+                error: None,
+            };
+            let rollout = Rollout {
+                id: 1,
+                goal: Goal::Restart,
+                gates: Gates::All,
+                dry_run: false,
+                caller_node: None,
+                started_ms: 0,
+                status,
+                is_staged: true,
+                halt_reason: None,
+                nodes: [(1, participant(phase)), (2, participant(Phase::Staged))].into(),
+            };
+            let rollouts = RolloutState {
+                current: Some(rollout),
+                ..RolloutState::default()
+            };
+            [1, 2].map(|node| Exemption::of(&rollouts, node))
+        };
+        assert_eq!(
+            exemptions(Status::Running, Phase::Restarting),
+            [Some(Exemption::Turn), None]
+        );
+        assert_eq!(exemptions(Status::Halted, Phase::Failed), [None; 2]);
+        assert_eq!(exemptions(Status::Paused, Phase::Done), [None; 2]);
     }
 
     #[test]

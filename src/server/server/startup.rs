@@ -296,6 +296,8 @@ async fn run(
     background.tasks.spawn(Arc::clone(&backend).run_advisor());
     let reprotect = server_node::reprotection::run(Arc::clone(&node), rate_tx.subscribe().into());
     background.tasks.spawn(reprotect);
+    let drive_space = server_node::drive_space::run(Arc::clone(&node));
+    background.tasks.spawn(drive_space);
     background
         .tasks
         .spawn(server_node::cluster::follow_arguments(Arc::clone(&node)));

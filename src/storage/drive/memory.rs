@@ -67,6 +67,8 @@ struct State {
     /// The contents at the time [`Fault::IgnoreSync`] was injected.
     durable: Option<Box<Disk>>,
     faults: BTreeSet<Fault>,
+    /// The bytes that records and files may take, if that is limited.
+    capacity: Option<u64>,
     queued: VecDeque<QueuedRequest>,
     seed: u64,
     /// Incremented by each crash, which invalidates unfinished shard files.
@@ -93,6 +95,7 @@ impl MemoryDrive {
             disk: Disk::default(),
             durable: None,
             faults: BTreeSet::new(),
+            capacity: None,
             queued: VecDeque::new(),
             seed,
             incarnation: 0,
@@ -142,6 +145,29 @@ impl MemoryDrive {
             }
             _ => {}
         }
+    }
+
+    /// Limits the bytes that records and files may take.
+    ///
+    /// A file that does not fit fails with [`Error::Full`]. As on a real drive, [`Fault::Full`]
+    /// applies while less than 2% is free.
+    pub fn set_capacity(&self, capacity: Option<u64>) {
+        self.state.lock().capacity = capacity;
+    }
+
+    /// Returns that limit.
+    pub fn capacity(&self) -> Option<u64> {
+        self.state.lock().capacity
+    }
+
+    /// Returns the bytes that records and files take, including the staged ones.
+    pub fn used_bytes(&self) -> u64 {
+        self.state.lock().disk.used_bytes()
+    }
+
+    /// Returns the sorted IDs of the files that are staged but not committed.
+    pub fn staged_files(&self) -> Vec<DataId> {
+        self.state.lock().disk.staged_files()
     }
 
     /// Simulates a power cut and a restart.
@@ -334,9 +360,19 @@ impl State {
             _ if has(Fault::Offline) => Err(Error::Offline("switched off".into())),
             Access::Read if has(Fault::ReadError) => Err(Error::Io(std::io::ErrorKind::Other)),
             Access::Write | Access::WriteData if has(Fault::ReadOnly) => Err(Error::ReadOnly),
-            Access::WriteData if has(Fault::Full) => Err(Error::Full),
+            Access::WriteData if self.is_full() => Err(Error::Full),
             _ => Ok(()),
         }
+    }
+
+    fn is_full(&self) -> bool {
+        let min_free = self.capacity.unwrap_or(0) / 50;
+        self.faults.contains(&Fault::Full) || !self.has_room(min_free)
+    }
+
+    fn has_room(&self, bytes: u64) -> bool {
+        self.capacity
+            .is_none_or(|capacity| self.disk.used_bytes() + bytes <= capacity)
     }
 
     fn scan(&mut self, scan: &Scan, above: Option<&HealWatermarks>) -> Result<ScanPage, Error> {
@@ -385,7 +421,7 @@ impl Drive for MemoryDrive {
             Status::Rebuilding
         } else if has(Fault::ReadOnly) {
             Status::ReadOnly
-        } else if has(Fault::Full) {
+        } else if state.is_full() {
             Status::Full
         } else {
             Status::Online
@@ -594,6 +630,9 @@ impl ShardStager for MemoryShardStager {
         drive.execute(move |state| {
             state.check_staging(incarnation)?;
             let len = bytes.len() as u64;
+            if !state.has_room(len) {
+                return Err(Error::Full);
+            }
             state.disk.insert_staged(data, request.row_position, bytes);
             Ok(StagedShard { data, len })
         })

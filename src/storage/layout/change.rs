@@ -137,7 +137,7 @@ pub enum LayoutError {
     InUse,
     /// Rows would lose their read quorum.
     #[error(
-        "too few drives would remain to read some objects; bring the drives back or replace them"
+        "too few drives would remain to read or rewrite some objects; bring the drives back or replace them"
     )]
     NoQuorum,
     /// There are already two sets of rows.

@@ -13,6 +13,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 mod width;
+mod working_space;
 
 pub use change::{Admission, Context, LayoutChange, LayoutError, RowRef, Schedule, Step};
 pub use duties::{DriveHealth, NodeView};
@@ -24,3 +25,4 @@ pub use table::{
     Row, Transfer,
 };
 pub use width::{Previous, RelocationStats, WidthChange};
+pub use working_space::{RECORD_BYTES, working_space};

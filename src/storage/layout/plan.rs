@@ -12,6 +12,7 @@ use types::Geometry;
 use crate::change::{LayoutChange, LayoutError, Schedule};
 use crate::table::{DriveEntry, DriveRole, Labels, Layout, Move, Progress, Row};
 use crate::width::WidthChange;
+use crate::working_space::check_working_space;
 
 /// Automatic re-protection fills no drive beyond this share of its capacity.
 const REPAIR_FILL_PERCENT: u64 = 90;
@@ -30,6 +31,9 @@ pub struct Facts {
     pub drives: Vec<DriveFacts>,
     /// For each slot, the bytes that one position stores.
     pub shard_bytes: Vec<u64>,
+    /// How many of those, on average, are records and index entries. Unlike shards, they have the
+    /// same size at any width.
+    pub record_bytes: u64,
     /// The time in Unix milliseconds.
     pub now_ms: u64,
 }
@@ -107,17 +111,6 @@ impl Preview {
             || levels
                 .any(|(before, after)| after.reads < before.reads || after.writes < before.writes)
     }
-
-    /// Returns whether a single failure of a drive, node, rack or zone stops reads or writes only
-    /// afterwards.
-    pub fn creates_single_point_of_failure(&self) -> bool {
-        let ends = |before: usize, after: usize| before > 0 && after == 0;
-        let mut levels = self.before.tolerance.iter().zip(self.after.tolerance);
-        ends(self.before.geometry.parity(), self.after.geometry.parity())
-            || levels.any(|(before, after)| {
-                ends(before.reads, after.reads) || ends(before.writes, after.writes)
-            })
-    }
 }
 
 /// The reason why [`Edits`] cannot be applied.
@@ -141,6 +134,24 @@ pub enum PreviewError {
     /// The offline drives to drain have more shards of some slot than its parity covers.
     #[error("too many drives are offline to rebuild their data; bring some of them back")]
     Unrecoverable,
+    /// See [`Layout::drives_needed_by_previous_rows`].
+    #[error(
+        "the change of width cannot finish without this drive, so it cannot be drained now; bring \
+         it back, or replace it with an empty drive"
+    )]
+    NeededByPreviousRows(u16),
+    /// A drive cannot hold the old and the new shards of the largest key at once.
+    #[error(
+        "too little free space to rewrite the data, which needs up to {} MiB on this drive and room \
+         for clients; delete objects, or first add drives and apply a plan without --width",
+        bytes.div_ceil(1 << 20)
+    )]
+    NoWorkingSpace {
+        /// The drive.
+        drive: u16,
+        /// The most that one key can take on it.
+        bytes: u64,
+    },
 }
 
 /// When offline hardware is given up. `None` means never.
@@ -169,10 +180,16 @@ pub enum RepairBlocker {
     /// Some slot has lost more shards than its parity covers.
     #[error("too many drives are offline to rebuild their data; bring some of them back")]
     Unrecoverable,
+    /// See [`Layout::drives_needed_by_previous_rows`].
+    #[error(
+        "the change of width cannot finish without the offline drives; bring them back, or replace \
+         them with empty drives"
+    )]
+    NeededByPreviousRows,
 }
 
 impl Facts {
-    fn drive(&self, drive: u16) -> DriveFacts {
+    pub(crate) fn drive(&self, drive: u16) -> DriveFacts {
         let unknown = DriveFacts {
             offline_for: Some(Duration::ZERO),
             ..DriveFacts::default()
@@ -252,6 +269,9 @@ impl Layout {
         if let Some(node) = next.find_unlabeled_node() {
             return Err(PreviewError::Unlabeled(node));
         }
+        if let Some(drive) = self.find_needed_loss(&next, facts) {
+            return Err(PreviewError::NeededByPreviousRows(drive));
+        }
         if !next.can_rebuild_lost(facts) {
             return Err(PreviewError::Unrecoverable);
         }
@@ -304,8 +324,7 @@ impl Layout {
         })
     }
 
-    /// Plans new rows on the drives of `next`. Each key frees its old shards as it relocates, so
-    /// the change needs no space beyond that of its result.
+    /// Plans new rows on the drives of `next`.
     fn preview_width(
         &self,
         mut next: Self,
@@ -323,14 +342,7 @@ impl Layout {
         if !self.rows.iter().all(is_writable) {
             return Err(PreviewError::Unrecoverable);
         }
-        let recode = |bytes: &u64| {
-            bytes.saturating_mul(facts.geometry.data() as u64) / geometry.data() as u64
-        };
-        let recoded = Facts {
-            geometry,
-            shard_bytes: facts.shard_bytes.iter().map(recode).collect(),
-            ..facts.clone()
-        };
+        let recoded = facts.recoded(geometry);
         let drives = &next.specs(facts);
         let plan = plan_layout(&PlanRequest {
             geometry,
@@ -349,6 +361,7 @@ impl Layout {
             row.drives.sort_unstable();
         }
         check_headroom(&self.fills(facts), &next.fills(&recoded))?;
+        check_working_space([&self.rows, &next.rows], geometry, &[], facts)?;
         let progress = Progress {
             started_ms: facts.now_ms,
             moves: 0,
@@ -504,6 +517,9 @@ impl Layout {
             balances |= entry.is_lost && !is_lost && entry.role == DriveRole::Active;
             entry.is_lost = is_lost;
         }
+        if self.find_needed_loss(&next, facts).is_some() {
+            return Err(RepairBlocker::NeededByPreviousRows);
+        }
         if !next.can_rebuild_lost(facts) {
             return Err(RepairBlocker::Unrecoverable);
         }
@@ -618,6 +634,14 @@ impl Layout {
 
     pub(crate) fn is_lost(&self, drive: u16) -> bool {
         self.drive(drive).is_none_or(|entry| entry.is_lost)
+    }
+
+    /// Returns a drive that `next` gives up, although the previous rows need it.
+    fn find_needed_loss(&self, next: &Self, facts: &Facts) -> Option<u16> {
+        let needed = self.drives_needed_by_previous_rows(|drive| facts.is_online(drive));
+        needed
+            .into_iter()
+            .find(|drive| next.is_lost(*drive) && !self.is_lost(*drive))
     }
 
     /// Returns whether every row with a lost drive can be read without it.

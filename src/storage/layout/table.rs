@@ -469,7 +469,8 @@ impl Layout {
             .any(|(drive, is_merged)| !is_merged && !self.is_removed(*drive))
     }
 
-    pub(crate) fn is_removed(&self, drive: u16) -> bool {
+    /// Returns whether a drive is no longer part of the deployment.
+    pub fn is_removed(&self, drive: u16) -> bool {
         self.drive(drive)
             .is_none_or(|entry| entry.role == DriveRole::Removed)
     }

@@ -48,6 +48,7 @@ impl Deployment {
                 geometry: Geometry::new(data, parity).unwrap(),
                 drives: vec![ONLINE; count],
                 shard_bytes: vec![1 << 20; 1024],
+                record_bytes: 0,
                 now_ms: 0,
             },
             generation: 0,
@@ -485,26 +486,6 @@ fn fifth_node_takes_a_fifth_of_the_data_and_can_be_drained_again() {
 }
 
 #[test]
-fn only_the_loss_of_all_tolerance_creates_a_single_point_of_failure() {
-    // Rows of eight drives with parity 4, on eight nodes with four drives each.
-    let deployment = Deployment::new(8, 4, (4, 4));
-    for (remaining, expected) in [(4, false), (2, true)] {
-        let drives = deployment.layout.present_drives();
-        let leaving = drives.filter(|(_, entry)| entry.node >= remaining);
-        let edits = Edits {
-            drain: leaving.map(|(drive, _)| drive).collect(),
-            ..Edits::default()
-        };
-        let preview = deployment
-            .layout
-            .preview(&edits, &deployment.facts)
-            .unwrap();
-        assert!(preview.lowers_tolerance());
-        assert_eq!(preview.creates_single_point_of_failure(), expected);
-    }
-}
-
-#[test]
 fn preview_reports_lower_tolerance_and_refuses_what_does_not_fit() {
     let mut deployment = Deployment::new(3, 2, (2, 1));
     let drain = |deployment: &Deployment, drives: &[u16]| {
@@ -747,6 +728,126 @@ fn change_of_width_that_gave_up_a_drive_cannot_be_cancelled() {
         deployment.apply(LayoutChange::Cancel),
         Err(LayoutError::Irreversible)
     );
+}
+
+/// Two drives grow to 2+2 on five. One of the two fails, alone or with its node.
+#[test]
+fn drive_that_the_previous_rows_need_is_neither_drained_nor_given_up() {
+    for is_node_offline in [false, true] {
+        let mut deployment = Deployment::new(2, 1, (1, 1));
+        (2..5).for_each(|node| deployment.add(node, 1));
+        deployment.widen().unwrap();
+        deployment.facts = deployment.facts.recoded(Geometry::new(2, 2).unwrap());
+        (0..5).for_each(|node| deployment.report(node));
+        let drain = |deployment: &Deployment, drive| {
+            let edits = Edits {
+                drain: [drive].into(),
+                ..Edits::default()
+            };
+            deployment.layout.preview(&edits, &deployment.facts).err()
+        };
+        let mut other = deployment.clone();
+        other.fail(4, 9);
+        assert_eq!(drain(&other, 4), None);
+        assert!(matches!(other.repair(), Ok(Some(_))));
+
+        deployment.fail(0, 9);
+        deployment.facts.drives[0].is_node_offline = is_node_offline;
+        assert_eq!(
+            drain(&deployment, 0),
+            Some(PreviewError::NeededByPreviousRows(0))
+        );
+        assert_eq!(
+            deployment.repair(),
+            Err(RepairBlocker::NeededByPreviousRows)
+        );
+        deployment.relocate(1024, GRANT).unwrap();
+        assert_eq!(drain(&deployment, 0), None, "the rows have no keys left");
+    }
+}
+
+#[test]
+fn cancellation_needs_a_majority_of_the_new_rows() {
+    let mut deployment = Deployment::new(1, 2, (1, 1));
+    deployment.add(0, 2);
+    deployment.widen().unwrap();
+    deployment.report(0);
+    deployment.layout.drives[2].is_lost = true;
+    assert_eq!(deployment.layout.drives_needed_to_cancel(), [].into());
+    deployment.layout.drives[3].is_lost = true;
+    assert_eq!(deployment.layout.drives_needed_to_cancel(), [2, 3].into());
+}
+
+/// Plans a change of the code, on drives of 360 MiB. The old drives store 240 MiB each in this many
+/// `slots`, or all that fits if that is 0.
+fn plan_recoding(
+    old: (u8, u8),
+    (data, parity): (u8, u8),
+    slots: usize,
+) -> (Deployment, Result<LayoutChange, PreviewError>) {
+    let used = usize::from(old.0 + old.1);
+    let mut deployment = Deployment::new(1, used, old);
+    deployment.add(0, usize::from(data + parity) - used);
+    let facts = &mut deployment.facts;
+    for drive in &mut facts.drives {
+        drive.capacity = 360 << 20;
+    }
+    facts.shard_bytes = vec![if slots == 0 { 359 << 10 } else { 0 }; 1024];
+    facts.shard_bytes[..slots].fill((240 << 20) / slots.max(1) as u64);
+    let edits = Edits {
+        geometry: Geometry::new(data, parity).ok(),
+        ..Edits::default()
+    };
+    let preview = deployment.layout.preview(&edits, &deployment.facts);
+    (deployment, preview.map(|preview| preview.change))
+}
+
+#[test]
+fn change_of_width_is_refused_without_working_space_for_the_largest_key() {
+    assert!(plan_recoding((2, 2), (3, 2), 8).1.is_ok());
+    assert_eq!(
+        plan_recoding((2, 2), (3, 2), 1).1,
+        Err(PreviewError::NoWorkingSpace {
+            drive: 0,
+            bytes: 160 << 20
+        })
+    );
+}
+
+#[test]
+fn full_drives_change_their_width_only_if_the_new_rows_are_writable_without_them() {
+    assert!(plan_recoding((1, 0), (2, 2), 0).1.is_ok());
+    assert!(plan_recoding((2, 2), (8, 4), 0).1.is_ok());
+    assert!(matches!(
+        plan_recoding((2, 2), (4, 2), 0).1,
+        Err(PreviewError::NoWorkingSpace { .. })
+    ));
+}
+
+#[test]
+fn records_do_not_shrink_with_a_wider_code() {
+    let mut facts = Deployment::new(1, 4, (2, 2)).facts;
+    (facts.shard_bytes, facts.record_bytes) = (vec![1000, 100], 400);
+    let recoded = facts.recoded(Geometry::new(6, 2).unwrap());
+    assert_eq!(recoded.shard_bytes, [600, 100]);
+}
+
+#[test]
+fn cancellation_needs_space_only_for_what_has_relocated() {
+    let (mut deployment, change) = plan_recoding((2, 2), (3, 2), 8);
+    deployment.apply(change.unwrap()).unwrap();
+    let check = |remaining_kib: u64, relocated_kib: u64| {
+        let facts = Facts {
+            geometry: Geometry::new(3, 2).unwrap(),
+            shard_bytes: vec![relocated_kib << 10; 1024],
+            ..deployment.facts.clone()
+        };
+        let (layout, old) = (&deployment.layout, deployment.facts.geometry);
+        layout.check_space_to_cancel(&facts, old, &[remaining_kib << 10; 1024])
+    };
+    assert_eq!(check(400, 0), Ok(()));
+    assert_eq!(check(100, 150), Ok(()));
+    assert!(check(100, 200).is_err());
 }
 
 #[test]

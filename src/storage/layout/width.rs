@@ -131,6 +131,43 @@ impl Layout {
         needed.map(|entry| entry.node).filter(is_behind).collect()
     }
 
+    /// Returns the drives without which a previous row has no majority of available drives.
+    ///
+    /// A relocation ends with a write in that row, and its positions are never rebuilt elsewhere.
+    /// These drives must therefore return or be replaced, and must not be given up.
+    pub fn drives_needed_by_previous_rows(
+        &self,
+        is_available: impl Fn(u16) -> bool,
+    ) -> BTreeSet<u16> {
+        let rows = self.previous.iter().flat_map(|previous| {
+            let slots = previous.remaining.iter();
+            slots.filter_map(|slot| previous.rows.get(usize::from(*slot)))
+        });
+        self.missing_for_majority(rows, is_available)
+    }
+
+    /// Returns the lost drives that would keep a cancellation from finishing, because it makes the
+    /// present rows the previous ones.
+    pub fn drives_needed_to_cancel(&self) -> BTreeSet<u16> {
+        let reverses = |previous: &Previous| previous.is_started && !previous.is_cancelled;
+        if !self.previous.as_ref().is_some_and(reverses) {
+            return BTreeSet::new();
+        }
+        self.missing_for_majority(self.rows.iter(), |drive| !self.is_lost(drive))
+    }
+
+    /// Returns the unavailable drives of the rows that have no majority. Omits removed ones.
+    fn missing_for_majority<'a>(
+        &self,
+        rows: impl Iterator<Item = &'a Row>,
+        is_available: impl Fn(u16) -> bool,
+    ) -> BTreeSet<u16> {
+        rows.filter(|row| row.voters(&is_available).len() <= row.drives.len() / 2)
+            .flat_map(|row| row.drives.iter().copied())
+            .filter(|drive| !is_available(*drive) && !self.is_removed(*drive))
+            .collect()
+    }
+
     /// Makes all slots search both namespaces, because a restored layout may have missed the start
     /// or the reversal of a relocation.
     pub fn after_restore(&mut self) {

@@ -39,6 +39,7 @@ use crate::set::namespace::Namespace;
 use crate::set::position::Position;
 use crate::set::write_set::STALL_TIMEOUT;
 use crate::shards::inline::KeyRef;
+use crate::shards::unstage::UnsentFiles;
 
 /// How often commit watermarks are sent to the drives.
 const WATERMARK_INTERVAL: Duration = Duration::from_millis(100);
@@ -95,9 +96,14 @@ impl ErasureSet {
             guard.protects(&payload.record_key) || is_rule_disabled(ProtocolRule::HealTakesKeyLock),
             "commit does not hold the lock of its key"
         );
+        let mut unsent = UnsentFiles::of_record(self, &payload.record);
         self.check_format_level(&payload.record)?;
         let mut header = payload.record.header;
         let write_set = self.wait_until_committable(&header, payload.ready).await?;
+        if header.created_seq == SequenceNumber::ZERO || matches!(source, EntrySource::Change(_)) {
+            // If the lease has ended, the sender passes the same file to the next leaseholder.
+            unsent.keep();
+        }
         let keeps_old_seq = is_rule_disabled(ProtocolRule::RecommitWithNewSeq)
             && header.seq != SequenceNumber::ZERO;
         if header.seq.epoch != lease.epoch && !keeps_old_seq {
@@ -127,6 +133,7 @@ impl ErasureSet {
         };
         let entries = self.prepare_entries(&record_key, &header, source);
         let entries = entries.inspect_err(withdraw)?;
+        unsent.keep();
         let pending = PendingCommit::send(self, Some(guard), lease, payload, entries);
         CommitHandle(Some(pending)).wait_for_quorum().await?;
         if let EntrySource::Change(source) = source {
@@ -266,7 +273,23 @@ impl Drop for CommitHandle {
     }
 }
 
+impl Drop for PendingCommit {
+    fn drop(&mut self) {
+        self.unstage_unacknowledged();
+    }
+}
+
 impl PendingCommit {
+    /// Frees the record's staged file on the drives that have not stored it, because it is not sent
+    /// again. A request that is still in flight may then fail, like one that was lost.
+    fn unstage_unacknowledged(&self) {
+        let header = &self.payload.record.header;
+        if header.location == DataLocation::File {
+            let drives = self.payload.ready.without(self.tally.acknowledged());
+            self.set.unstage(header.data_id, drives);
+        }
+    }
+
     /// Starts a commit by sending the record to all ready drives.
     fn send(
         set: &Arc<ErasureSet>,
@@ -581,9 +604,14 @@ impl PendingCommit {
 
     /// Continues with another record of the same version, under the next sequence number.
     fn replace(&mut self, mut payload: CommitPayload) -> bool {
+        let is_reencoded = payload.record.header.data_id != self.payload.record.header.data_id;
         let Ok(seq) = self.set.leaseholder.next_seq(self.lease) else {
+            drop(UnsentFiles::of_record(&self.set, &payload.record));
             return false;
         };
+        if is_reencoded {
+            self.unstage_unacknowledged();
+        }
         let (header, _) = self
             .set
             .assign_write_set(&payload.record.header, payload.ready);

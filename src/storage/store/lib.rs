@@ -126,6 +126,7 @@ pub use record::metadata::{
     Checksum, ChecksumForm, ChecksumKind, ChecksumRequirement, Extent, ObjectMetadata,
 };
 pub use record::receipt::{Receipt, ReceiptState};
+pub use relocation::space::DriveSpace;
 pub use set::bucket_state::{BucketStateSource, ClusterClock};
 pub use set::lifecycle_source::{LifecycleChange, LifecycleSource};
 pub use set::services::{HISTORY_WINDOW_LEN, StoreServices};
@@ -142,7 +143,7 @@ pub use store::multipart::Multipart;
 pub use store::multipart::listing::{AbortedPage, ListedUpload, UploadsPage, UploadsRequest};
 pub use store::queue::Queue;
 pub use store::reencoder::{ParityCandidate, ParityPage, Reencoder};
-pub use store::relocator::{RelocationPass, RelocationPassStats, Relocator};
+pub use store::relocator::{RelocationObstacles, RelocationPass, RelocationPassStats, Relocator};
 pub use store::{Store, StoreConfig};
 pub use transfer::purge::Purge;
 pub use transfer::{Route, Transfer, TransferKind};

@@ -5,6 +5,8 @@
 //! ever reveal, any version. Moving the key is such a change: all versions are copied before any is
 //! deleted. After a crash, [`decide_owner`] selects the authoritative set.
 
+mod batches;
+pub(crate) mod space;
 pub(crate) mod versions;
 
 use std::cmp::Reverse;
@@ -12,6 +14,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use drive::{InlineFrames, KeySpace, RecordKey, Scan, VersionSelector};
+use futures_util::future::join_all;
 use quorum::{KeyOwner, ListDecision, ProtocolRule, decide_owner, is_rule_disabled};
 use types::{
     BucketId, ObjectKey, RecordHeader, RecordKind, SequenceNumber, Slot, Timestamp, VersionId,
@@ -24,6 +27,7 @@ use crate::list::CurrentView;
 use crate::list::scan::QuorumScan;
 use crate::record::location::KeyLocation;
 use crate::record::metadata::ObjectMetadata;
+use crate::relocation::batches::split_into_batches;
 use crate::set::ErasureSet;
 use crate::set::key_locks::KeyGuard;
 
@@ -287,7 +291,8 @@ impl<'a> RelocationSide<'a> {
             versions.sort_by_key(|header| Reverse(header.created_seq));
             sort_versions(&mut versions, |header| header);
         }
-        self.delete_versions(&versions).await?;
+        self.delete_versions(&versions, self.all_responded || known.is_empty())
+            .await?;
         match created_seq {
             Some(created_seq) => self.write_barrier(created_seq).await,
             None => Ok(()),
@@ -313,10 +318,24 @@ impl<'a> RelocationSide<'a> {
     }
 
     /// Deletes versions oldest first, so that the current version stays current until the end.
-    pub(crate) async fn delete_versions(&self, versions: &[RecordHeader]) -> Result<(), Error> {
-        for header in versions.iter().rev() {
-            self.commit(self.set.tombstone_header(header, header.modified))
-                .await?;
+    ///
+    /// `are_live` means that this set has exactly these versions, so that the current one is known.
+    pub(crate) async fn delete_versions(
+        &self,
+        versions: &[RecordHeader],
+        are_live: bool,
+    ) -> Result<(), Error> {
+        let window_len = self.set.services.history_window_len;
+        let batches = split_into_batches(versions, window_len, |_| !are_live);
+        for batch in batches.into_iter().rev() {
+            let mut commits = Vec::new();
+            for header in batch.iter().rev() {
+                commits.push(self.commit(self.set.tombstone_header(header, header.modified)));
+            }
+            join_all(commits)
+                .await
+                .into_iter()
+                .collect::<Result<(), _>>()?;
         }
         Ok(())
     }

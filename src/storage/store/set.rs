@@ -256,7 +256,15 @@ impl ErasureSet {
                 frames,
                 membership: Epoch::default(),
             });
-            async move { (drive_index, reply.await) }
+            let is_destroyed = drive.member().is_destroyed();
+            let classify = move |error| {
+                if is_destroyed {
+                    drive::Error::Missing
+                } else {
+                    error
+                }
+            };
+            async move { (drive_index, reply.await.map_err(classify)) }
         };
         let replies: FuturesUnordered<_> = self.drives.iter().enumerate().map(query).collect();
         replies.map(move |(drive_index, reply)| {

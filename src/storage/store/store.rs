@@ -64,7 +64,7 @@ use crate::store::healer::Healer;
 use crate::store::mover::Mover;
 use crate::store::multipart::Multipart;
 use crate::store::queue::Queue;
-use crate::store::relocator::Relocator;
+use crate::store::relocator::{Relocator, RelocatorState};
 
 /// The drives of a new store.
 pub struct StoreConfig<'a> {
@@ -89,6 +89,7 @@ pub struct Store {
     pub(crate) queue: Arc<DurableQueue>,
     /// Serialises changes to a key with its relocation to another namespace.
     pub(crate) relocation_locks: KeyLocks,
+    relocator_state: RelocatorState,
     pub(crate) active_writes: Arc<ActiveWrites>,
     /// The encoded list of unhealed keys as it was last loaded or saved.
     unhealed_checkpoint: tokio::sync::OnceCell<tokio::sync::Mutex<Vec<u8>>>,
@@ -140,6 +141,7 @@ impl Store {
             namespaces,
             applied: parking_lot::Mutex::new(AppliedLayout { current, parity }),
             relocation_locks: KeyLocks::new(),
+            relocator_state: RelocatorState::default(),
             active_writes: Arc::default(),
             unhealed_checkpoint: tokio::sync::OnceCell::new(),
             services: Arc::clone(&shared.services),

@@ -74,8 +74,8 @@ pub(super) async fn decommission(
         .await
         .map_err(map_planning_error)?
         .map_err(invalid_argument)?;
-    let (width, lowers_tolerance) = (preview.after.geometry.drives(), preview.lowers_tolerance());
-    if preview.creates_single_point_of_failure() {
+    let width = preview.after.geometry.drives();
+    if preview.lowers_tolerance() {
         let is_same = width == preview.before.geometry.drives();
         let option = if is_same {
             String::new()
@@ -83,15 +83,12 @@ pub(super) async fn decommission(
             format!(" --width {width}")
         };
         return Err(invalid_argument(format!(
-            "without these drives, a single failure would stop reads or writes; add drives or \
-             nodes, or confirm with `sarsen admin layout apply --force{option} --drain`"
+            "without these drives, fewer failures would be tolerated; add drives or nodes, or \
+             confirm with `sarsen admin layout apply ALIAS --force{option} --drain DRIVES`"
         )));
     }
     ctx.propose(Command::Layout(preview.change)).await?;
     tracing::info!(groups = names, width, "started to decommission drives");
-    if lowers_tolerance {
-        tracing::warn!(groups = names, "the decommission lowers fault tolerance");
-    }
     Ok(empty_response())
 }
 

@@ -1,5 +1,6 @@
 //! `admin layout`: adds, drains and removes drives, and changes the width.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use admin_api::response::{AdminResponse, empty_response, json_response};
@@ -10,6 +11,7 @@ use admin_types::layout::{
 };
 use cluster_state::{Command, State};
 use drive::{Drive, Status};
+use futures_util::future::join_all;
 use layout::{DriveRole, LayoutChange, PreviewError};
 use placement::PlanError;
 use proto::admin::FactsRequest;
@@ -18,10 +20,11 @@ use server_node::cluster::{
     RegistryError, add_endpoints, is_safe_to_unplug, pinned_drives, remove_drives,
 };
 use server_node::fault_tolerance::{nodes_without_raft_log, reduced_parity};
-use server_node::layout_facts::{measure, observe};
+use server_node::layout_facts::{check_space_to_cancel, observe};
 use server_node::layout_planning::{PlanningError, run_planner};
+use server_node::local_node::LayoutReport;
 use server_node::node_facts::NodeFacts;
-use server_node::reprotection::is_in_maintenance;
+use server_node::reprotection::Exemption;
 use types::NodeId;
 
 use super::ClusterAdmin;
@@ -32,9 +35,10 @@ use crate::layout_admin::{
     unmerged_sources,
 };
 use crate::node_admin::from_document;
-use crate::width_admin::{WidthPlanner, fits_rows};
+use crate::width_admin::WidthPlanner;
+use crate::width_obstacles::{describe_missing_drives, describe_unmoved_keys};
 
-/// Time limit for the report of the Raft leader.
+/// Time limit for the report of a node.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 
 pub(super) async fn handle(
@@ -105,26 +109,29 @@ pub(super) async fn handle(
     }
 }
 
-/// Cancels the running plan, unless it is a change of width whose data no longer fits the old rows.
+/// Cancels the running plan, unless it is a change of width whose reversal could not finish.
 pub(super) async fn cancel_plan(admin: &ClusterAdmin, ctx: &AdminContext) -> Result<(), S3Error> {
-    let (node, layout) = (&admin.node, &ctx.state.layout);
+    let layout = &ctx.state.layout;
     let would_relocate = layout
         .previous
         .as_ref()
         .is_some_and(|previous| previous.is_started && !previous.is_cancelled);
-    // A cancellation must stay possible while the drives cannot be measured.
-    if let Some(previous) = layout.previous_layout().filter(|_| would_relocate)
-        && let Ok(facts) = measure(node, layout, observe(node, layout)).await
-        && !fits_rows(
-            &previous,
-            previous.classes(node.store.parity()).standard,
-            &facts,
-            node.newest_usage().await.total_bytes(),
-        )
-    {
+    if !layout.drives_needed_to_cancel().is_empty() {
         return Err(invalid_argument(
-            "the objects no longer fit at the previous width; let the change finish, or delete objects",
+            "too many drives of the new width are lost to move the objects back; wait until their \
+             data is rebuilt, or let the change finish",
         ));
+    }
+    if would_relocate
+        && let Err(PreviewError::NoWorkingSpace { drive, .. }) =
+            check_space_to_cancel(&admin.node, layout).await
+    {
+        let drive = describe_drives(admin, &ctx.state).remove(&drive);
+        return Err(invalid_argument(format!(
+            "{}: the rewritten objects no longer fit at the previous width; let the change finish, \
+             or delete objects",
+            drive.unwrap_or_default().endpoint
+        )));
     }
     ctx.propose(Command::Layout(LayoutChange::Cancel)).await?;
     Ok(())
@@ -230,14 +237,22 @@ async fn compute_plan(
 }
 
 async fn describe_status(admin: &ClusterAdmin, ctx: &AdminContext) -> LayoutStatus {
-    let repair_blocker = fetch_repair_blocker(admin).await;
-    LayoutStatus {
-        repair_blocker,
-        ..local_status(admin, ctx)
+    let leader = admin.node.cluster_state.leader().map(NodeId::new);
+    let is_relocating = ctx.state.layout.previous.is_some();
+    let reports = fetch_reports(admin, |node| is_relocating || Some(node) == leader).await;
+    let mut status = local_status(admin, ctx);
+    let leaders_report = leader.and_then(|leader| reports.get(&leader));
+    status.repair_blocker = leaders_report.and_then(|report| report.repair_blocker.clone());
+    if is_relocating {
+        let reports = Vec::from_iter(reports.into_values());
+        let unmoved = describe_unmoved_keys(&reports, &describe_drives(admin, &ctx.state));
+        status.eta_seconds = status.eta_seconds.filter(|_| unmoved.is_empty());
+        status.waiting_for.extend(unmoved);
     }
+    status
 }
 
-/// Returns the status without `repair_blocker`, which needs a request to the Raft leader.
+/// Returns the status without the parts that need requests to other nodes.
 pub(super) fn local_status(admin: &ClusterAdmin, ctx: &AdminContext) -> LayoutStatus {
     let (layout, state) = (&ctx.state.layout, &ctx.state);
     let drives = describe_drives(admin, state);
@@ -292,21 +307,25 @@ fn list_unmovable_keys(admin: &ClusterAdmin) -> Vec<String> {
     delays
 }
 
-/// Returns the result of the Raft leader's last attempt at re-protection, if that failed.
-async fn fetch_repair_blocker(admin: &ClusterAdmin) -> Option<String> {
+/// Returns the reports of this node, and of the selected peers that respond.
+async fn fetch_reports(
+    admin: &ClusterAdmin,
+    is_selected: impl Fn(NodeId) -> bool,
+) -> BTreeMap<NodeId, LayoutReport> {
     let node = &admin.node;
-    let report = match &node.admin_client {
-        Some(client) if !node.cluster_state.is_leader() => {
-            let leader = NodeId::new(node.cluster_state.leader()?);
-            let response = client
-                .call_with_timeout(leader, FactsRequest {}, REPORT_TIMEOUT)
-                .await;
-            let facts: NodeFacts = response.and_then(from_document).ok()?;
-            facts.layout
+    let mut calls = Vec::new();
+    if let Some(client) = &node.admin_client {
+        for peer in client.live_peers().filter(|peer| is_selected(peer.node)) {
+            calls.push(async move {
+                let response = client.call_with_timeout(peer.node, FactsRequest {}, REPORT_TIMEOUT);
+                let facts: NodeFacts = response.await.and_then(from_document).ok()?;
+                Some((peer.node, facts.layout))
+            });
         }
-        _ => node.layout_report.lock().clone(),
-    };
-    report.repair_blocker
+    }
+    let mut reports = BTreeMap::from_iter(join_all(calls).await.into_iter().flatten());
+    reports.insert(node.topology.node_id, node.layout_report.lock().clone());
+    reports
 }
 
 /// Lists what moves, drains and re-protection wait for.
@@ -349,6 +368,14 @@ fn list_delays(drives: &Drives, admin: &ClusterAdmin, state: &State) -> Vec<Stri
              remaining ones with `sarsen admin layout apply`"
         ));
     }
+    delays.extend(list_drive_delays(drives, admin, state));
+    delays
+}
+
+/// Lists the paused job and the drives that moves, drains and re-protection wait for.
+fn list_drive_delays(drives: &Drives, admin: &ClusterAdmin, state: &State) -> Vec<String> {
+    let layout = &state.layout;
+    let mut delays = Vec::new();
     let pinned = pinned_drives(&admin.node);
     let without_log = nodes_without_raft_log(&admin.node);
     let needed = drives_needed_by_moves(layout);
@@ -359,13 +386,20 @@ fn list_delays(drives: &Drives, admin: &ClusterAdmin, state: &State) -> Vec<Stri
                 .to_owned(),
         );
     }
+    let missing = describe_missing_drives(layout, drives);
     for ((number, entry), drive) in layout.present_drives().zip(drives.values()) {
         let handle = admin.node.topology.drive(number);
         let is_exposed = !drive.online && !drive.lost && drive.positions > 0;
+        let exemption = Exemption::of(&state.rollouts, entry.node);
         let condition = match handle.map(|handle| handle.status()) {
-            _ if is_exposed && is_in_maintenance(state, entry.node) => {
-                "is offline, and maintenance suspends re-protection; finish the update, restart or \
-                 node drain"
+            _ if let Some(&condition) = missing.get(&number) => condition,
+            _ if is_exposed && exemption == Some(Exemption::Drained) => {
+                "is offline, and maintenance of its node suspends re-protection; start the node, \
+                 or run `sarsen admin node undrain`"
+            }
+            _ if is_exposed && exemption == Some(Exemption::Turn) => {
+                "is offline, and its node has its turn in an update or restart, which suspends \
+                 re-protection for up to an hour"
             }
             _ if has_damage && !drive.online && sources.contains(&number) => {
                 "may have the missing shards of unreadable object versions; bring it back, or see \
@@ -389,6 +423,11 @@ fn list_delays(drives: &Drives, admin: &ClusterAdmin, state: &State) -> Vec<Stri
             None | Some(Status::Offline(_)) => "is offline; bring it back, replace it, or drain it",
             Some(Status::Rebuilding) => "is being rebuilt; moves continue afterwards",
             Some(Status::ReadOnly) => "is read-only; repair, replace or drain it",
+            Some(Status::Full)
+                if layout.previous.is_some() && entry.role != DriveRole::Draining =>
+            {
+                "is full; if the change of width makes no progress, delete objects or versions"
+            }
             Some(Status::Full) if entry.role != DriveRole::Draining => {
                 "is full; moves to it need free space"
             }

@@ -131,6 +131,7 @@ mod tests {
                 geometry: Geometry::new(4 - parity, parity).unwrap(),
                 drives: [900, smallest, 900, 900].map(drive).into(),
                 shard_bytes: vec![100; 1024],
+                record_bytes: 0,
                 now_ms: 0,
             };
             estimate_growth(&Layout::new(4, 1, [1; 4]), &facts, 300 << 10)

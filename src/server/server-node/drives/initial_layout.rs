@@ -126,6 +126,7 @@ fn empty_drives(geometry: Geometry, capacities: &[u64]) -> Facts {
         geometry,
         drives: drives.collect(),
         shard_bytes: vec![0; Slot::COUNT.into()],
+        record_bytes: 0,
         now_ms: 0,
     }
 }

@@ -377,6 +377,23 @@ impl Disk {
         self.staged.remove(&data);
     }
 
+    pub(super) fn staged_files(&self) -> Vec<DataId> {
+        self.staged.keys().copied().collect()
+    }
+
+    /// Returns the bytes of all files, inline frames and record metadata.
+    pub(super) fn used_bytes(&self) -> u64 {
+        let staged = self.staged.values().map(|(_, bytes)| bytes);
+        let files = self.files.values().chain(self.obsolete_files.values());
+        let histories = self.histories.values();
+        let records = histories.flat_map(|history| history.records.values());
+        let record_len = |stored: &StoredRecord| {
+            stored.record.metadata.len() + stored.inline.as_ref().map_or(0, Bytes::len)
+        };
+        let lens = files.chain(staged).map(Vec::len);
+        lens.chain(records.map(record_len)).sum::<usize>() as u64
+    }
+
     /// Discards all staged files and returns their number.
     pub(super) fn discard_staged(&mut self) -> usize {
         std::mem::take(&mut self.staged).len()

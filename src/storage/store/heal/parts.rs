@@ -11,6 +11,7 @@ use crate::heal::{HealMode, HealTarget};
 use crate::record::metadata::ObjectMetadata;
 use crate::set::DriveResponses;
 use crate::set::leaseholder::Lease;
+use crate::shards::unstage::UnsentFiles;
 
 /// The result of checking and repairing one version.
 #[derive(Default)]
@@ -58,6 +59,7 @@ impl HealTarget<'_> {
         let record = record.await?;
         let metadata = ObjectMetadata::decode(&record.metadata)?;
         let plan = quorum::plan_heal(&responses.votes, version, &[]);
+        let mut unsent = UnsentFiles::new(set);
         let mut repair = VersionRepair {
             healthy: plan == HealPlan::Healthy,
             ..VersionRepair::default()
@@ -90,6 +92,7 @@ impl HealTarget<'_> {
                     let budget = Some(&set.repair_budget);
                     let rebuilt =
                         rebuild_shard_files(set, key_ref, extent, sources, stale, budget).await?;
+                    unsent.add(extent.data, rebuilt);
                     ready = ready.union(rebuilt);
                     incomplete = incomplete.union(stale.without(rebuilt));
                 }
@@ -109,6 +112,7 @@ impl HealTarget<'_> {
         repair.stale = repair.stale.union(rest).union(incomplete);
         let ready = ready.without(without_record.intersection(incomplete));
         if ready != DriveMask::NONE && self.mode == HealMode::Repair {
+            unsent.keep_on(ready);
             let payload = CommitPayload {
                 record_key: std::sync::Arc::clone(&key_ref.record_key),
                 record,

@@ -9,7 +9,7 @@ use quorum::{ProtocolRule, is_rule_disabled};
 use types::{DataId, DataLocation, RecordHeader, RecordKind, SequenceNumber, VersionId, WriteSet};
 
 use crate::commit::CommitPayload;
-use crate::commit::enqueue::{ChangeSource, EntrySource, QUEUE_FULL};
+use crate::commit::enqueue::{ChangeSource, EntrySource};
 use crate::error::Error;
 use crate::object::foreign::place_version;
 use crate::protocol::preconditions::Preconditions;
@@ -20,7 +20,7 @@ use crate::record::metadata::{Extent, ObjectMetadata};
 use crate::set::ErasureSet;
 use crate::set::key_locks::KeyGuard;
 use crate::set::leaseholder::{LEASE_LOST, Lease};
-use crate::shards::unstage::UnstageGuard;
+use crate::shards::unstage::{UnstageGuard, may_have_been_sent};
 
 impl ErasureSet {
     /// Locks the key, checks the preconditions and commits a new version.
@@ -111,7 +111,7 @@ impl ErasureSet {
         })
     }
 
-    /// Commits a version or part. Its shard files stay staged unless the queue refuses the write.
+    /// Commits a version or part. The commit takes over its shard files once it has started.
     async fn commit_staged(
         self: &Arc<Self>,
         guard: KeyGuard,
@@ -135,7 +135,7 @@ impl ErasureSet {
         let result = self
             .commit_with_entries(guard, lease, payload, source)
             .await;
-        if result == Err(QUEUE_FULL) {
+        if !result.as_ref().err().is_none_or(may_have_been_sent) {
             content.may_commit.store(false, Ordering::Relaxed);
         }
         result

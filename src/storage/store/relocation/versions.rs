@@ -7,10 +7,12 @@ use std::collections::{HashMap, HashSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use drive::NO_SHARD;
+use drive::{InlineFrames, NO_SHARD};
+use futures_util::TryStreamExt;
+use futures_util::future::{join_all, ready};
 use quorum::DriveMask;
 use tokio::time::Instant;
-use types::{DataLocation, RecordHeader, SequenceNumber, WriteSet};
+use types::{ByteRange, DataId, DataLocation, RecordHeader, SequenceNumber, WriteSet};
 
 use crate::commit::reencode::fetch_and_reencode;
 use crate::commit::rewrite::{fetch_record, shardless_payload};
@@ -18,13 +20,17 @@ use crate::commit::{CommitPayload, replicate_record};
 use crate::error::{Cause, Error};
 use crate::heal::damage::damaged_versions;
 use crate::multipart::copy::CopiedParts;
-use crate::protocol::heal::{DamageKind, HealDepth};
+use crate::protocol::heal::{DamageKind, DamagedVersion, HealDepth};
+use crate::protocol::write::INLINE_MAX;
 use crate::record::header_only;
 use crate::record::location::UploadLocation;
 use crate::record::metadata::{Extent, ObjectMetadata};
+use crate::relocation::batches::split_into_batches;
+use crate::relocation::space::KeyBudget;
 use crate::relocation::{KeyRelocation, RelocationSide, newest_upload};
 use crate::set::ErasureSet;
 use crate::set::leaseholder::{Lease, NOT_LEASEHOLDER};
+use crate::set::rows::Row;
 use crate::shards::inline::KeyRef;
 
 /// How long a key must stay unreadable before its remaining shards are left behind. A read error
@@ -47,29 +53,62 @@ pub(crate) enum MoveOutcome {
 /// A copy of a version that is staged in the target set but not yet committed.
 pub(crate) struct StagedCopy {
     payload: CommitPayload,
+    file: Option<StagedFile>,
     parts: Option<CopiedParts>,
     lost: Option<LostCopy>,
+}
+
+/// The shard file of a copy. It is unstaged when dropped, unless a commit has taken it over.
+struct StagedFile {
+    set: Arc<ErasureSet>,
+    row: Arc<Row>,
+    data: DataId,
+    is_sent: bool,
+}
+
+impl StagedCopy {
+    /// Leaves the shard file to a commit, which must follow.
+    fn mark_sent(&mut self) {
+        if let Some(file) = &mut self.file {
+            file.is_sent = true;
+        }
+    }
+}
+
+impl Drop for StagedFile {
+    fn drop(&mut self) {
+        self.set.unstage_on_departed(self.data, &self.row);
+        if !self.is_sent {
+            self.set.unstage(self.data, DriveMask::all(self.set.len()));
+        }
+    }
 }
 
 /// Staged copies, by the sequence number of the record in the source set.
 pub(crate) type StagedCopies = HashMap<SequenceNumber, StagedCopy>;
 
 impl KeyRelocation {
-    /// Adds copies of the large versions without locking the key. A copy is wasted if its version
-    /// changes meanwhile.
-    pub(crate) async fn copy_large(&self, copies: &mut StagedCopies) -> Result<(), Error> {
+    /// Reserves space for all versions, and adds copies of the large ones without locking the key. A
+    /// copy is wasted if its version changes meanwhile.
+    pub(crate) async fn copy_large(
+        &self,
+        copies: &mut StagedCopies,
+        budget: &mut KeyBudget<'_>,
+    ) -> Result<(), Error> {
         let loc = self.key_location();
-        let mut large = self.source.read_history(&loc).await?;
-        drop_outdated(copies, &large);
-        large.retain(|header| is_large(header) && !copies.contains_key(&header.seq));
+        let mut pending = self.source.read_history(&loc).await?;
+        drop_outdated(copies, &pending);
+        pending.retain(|header| !copies.contains_key(&header.seq));
         // An open upload can keep the key in the source for days, and each pass would copy it
         // again.
         let upload = newest_upload(&self.source, self.bucket, &self.key, self.location.slot);
-        if large.is_empty() || upload.await?.is_some() {
+        if pending.iter().any(is_large) && upload.await?.is_some() {
             return Ok(());
         }
-        for header in large {
-            match self.stage_copy(&header, false).await {
+        budget.reserve(self, &pending).await?;
+        pending.retain(is_large);
+        for header in pending {
+            match budget.watch(self.stage_copy(&header, false)).await {
                 Ok(copy) => drop(copies.insert(header.seq, copy)),
                 Err(error) => {
                     // The shards of an overwritten version can be deleted while they are read.
@@ -122,35 +161,63 @@ impl KeyRelocation {
         if !may_copy_large && versions.iter().any(is_missing) {
             return Ok(None);
         }
+        // Large inline versions are copied one at a time, to bound the memory.
+        let is_alone = |header: &RecordHeader| match copies.get(&header.seq) {
+            Some(copy) => copy.lost.is_some(),
+            None => header.size > INLINE_MAX,
+        };
+        let batches =
+            split_into_batches(&versions, self.source.services.history_window_len, is_alone);
         let mut releases = Vec::new();
-        for header in &versions {
-            let mut copy = match copies.remove(&header.seq) {
-                Some(copy) => copy,
-                None => self.stage_copy(header, false).await?,
-            };
-            // If an unseen deletion were completed after a crash, the incomplete copy would have a
-            // version that the source lacks, and would become the owner.
-            if Some(header) != versions.last() && copy.lost.is_none() {
-                source.recommit_versions(&[*header]).await?;
+        for batch in batches {
+            let mut commits = Vec::new();
+            for header in batch {
+                let (copy, is_last) = (copies.remove(&header.seq), Some(header) == versions.last());
+                commits.push(self.copy_version(&source, &target, header, copy, is_last));
             }
-            match copy.lost.take() {
-                Some(lost) => releases.push(self.commit_lost(&target, copy, lost).await?),
-                None => self.commit_copy(&target, copy).await?,
+            for release in join_all(commits).await {
+                releases.extend(release?);
             }
         }
         // The barrier comes first, because a crash must not leave the source empty without it.
         source.write_barrier(source.max_created_seq()).await?;
-        source.delete_versions(&versions).await?;
+        source.delete_versions(&versions, true).await?;
         self.source.counters.count_moved_key(&versions);
         Ok(Some(MoveOutcome::Moved))
+    }
+
+    /// Commits a version in the target set, from its staged `copy` if there is one.
+    async fn copy_version(
+        &self,
+        source: &RelocationSide<'_>,
+        target: &RelocationSide<'_>,
+        header: &RecordHeader,
+        copy: Option<StagedCopy>,
+        is_last: bool,
+    ) -> Result<Option<LeaseRelease<'_>>, Error> {
+        let mut copy = match copy {
+            Some(copy) => copy,
+            None => self.stage_copy(header, false).await?,
+        };
+        if let Some(lost) = copy.lost.take() {
+            return self.commit_lost(target, copy, lost).await.map(Some);
+        }
+        // If an unseen deletion were completed after a crash, the incomplete copy would have a
+        // version that the source lacks, and would become the owner.
+        if !is_last {
+            source.recommit_versions(&[*header]).await?;
+        }
+        self.commit_copy(target, copy).await?;
+        Ok(None)
     }
 
     /// Commits a staged copy in the target set.
     async fn commit_copy(
         &self,
         target: &RelocationSide<'_>,
-        copy: StagedCopy,
+        mut copy: StagedCopy,
     ) -> Result<(), Error> {
+        copy.mark_sent();
         let mut payload = copy.payload;
         let record = Arc::make_mut(&mut payload.record);
         record.header.prev = target.predecessor_of(&record.header);
@@ -175,7 +242,15 @@ impl KeyRelocation {
         };
         if matches!(header.location, DataLocation::Inline | DataLocation::File) {
             let payload = fetch_and_reencode(&self.source, &self.target, &key_ref, header).await?;
+            let header = &payload.record.header;
+            let has_file = header.location == DataLocation::File;
             return Ok(StagedCopy {
+                file: has_file.then(|| StagedFile {
+                    set: Arc::clone(&self.target),
+                    row: self.target.row(),
+                    data: header.data_id,
+                    is_sent: false,
+                }),
                 payload,
                 parts: None,
                 lost: None,
@@ -204,6 +279,7 @@ impl KeyRelocation {
         Arc::make_mut(&mut payload.record).files = metadata.files().collect();
         Ok(StagedCopy {
             payload,
+            file: None,
             parts,
             lost: None,
         })
@@ -266,6 +342,7 @@ impl KeyRelocation {
         }
         let mut damaged = damaged_versions(&self.source, &loc, HealDepth::Shards).await?;
         damaged.retain(|version| version.kind == DamageKind::Lost);
+        self.add_lost_with_drive(&mut damaged).await?;
         if !damaged.is_empty() && self.target.writable_count() < self.target.len() {
             return Err(DESTINATION_DEGRADED);
         }
@@ -286,6 +363,47 @@ impl KeyRelocation {
             copies.insert(header.seq, copy);
         }
         Ok(copies)
+    }
+
+    /// Adds the versions that are unreadable without a destroyed drive. Heal proves a loss only if all
+    /// drives respond.
+    async fn add_lost_with_drive(&self, lost: &mut Vec<DamagedVersion>) -> Result<(), Error> {
+        let Self { source, .. } = self;
+        if source
+            .row()
+            .select(|_, member| member.is_destroyed())
+            .is_empty()
+        {
+            return Ok(());
+        }
+        let loc = self.key_location();
+        for header in source.read_history(&loc).await? {
+            let is_known = lost.iter().any(|version| version.header.seq == header.seq);
+            if is_known || header.location == DataLocation::None {
+                continue;
+            }
+            let read = async {
+                let found = source.find_record(&loc, Some(header.version), true, InlineFrames::All);
+                let found = found.await?;
+                let size = found
+                    .metadata
+                    .extents
+                    .iter()
+                    .map(|extent| extent.size)
+                    .sum();
+                let data = found.stream(ByteRange::full(size));
+                data.try_for_each(|_| ready(Ok(()))).await
+            };
+            match read.await {
+                Err(Error::Damaged) => lost.push(DamagedVersion {
+                    header,
+                    kind: DamageKind::Lost,
+                    previous: None,
+                }),
+                result => result?,
+            }
+        }
+        Ok(())
     }
 
     /// Adapts an extent without shards to the new set. It gets a new ID, because a drive of both sets
@@ -340,6 +458,7 @@ impl KeyRelocation {
         };
         Ok(StagedCopy {
             payload,
+            file: None,
             parts: None,
             lost: None,
         })
@@ -396,6 +515,7 @@ impl KeyRelocation {
         let header = &mut Arc::make_mut(&mut copy.payload.record).header;
         header.prev = target.predecessor_of(header);
         header.seq = seq;
+        copy.mark_sent();
         let written = replicate_record(&self.target, lease, copy.payload).await;
         (usize::try_from(written) == Ok(self.target.len()))
             .then_some(())

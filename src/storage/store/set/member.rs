@@ -2,6 +2,7 @@
 
 use std::ops::Deref;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use drive::{Drive, Namespaced, Status};
 
@@ -15,6 +16,7 @@ pub(crate) struct Member {
     pub(crate) drive: Arc<GatedDrive>,
     pub(crate) view: Arc<Namespaced>,
     pub(crate) slowness: Slowness,
+    is_destroyed: AtomicBool,
 }
 
 impl Member {
@@ -24,7 +26,18 @@ impl Member {
             view: Arc::new(Namespaced::new(Arc::<GatedDrive>::clone(&drive), namespace)),
             drive,
             slowness: Slowness::new(),
+            is_destroyed: AtomicBool::new(false),
         }
+    }
+
+    /// Returns whether the drive was removed as destroyed from rows that are never rebuilt. Its
+    /// shards then count as missing, and not as unavailable.
+    pub(crate) fn is_destroyed(&self) -> bool {
+        self.is_destroyed.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn mark_destroyed(&self) {
+        self.is_destroyed.store(true, Ordering::Relaxed);
     }
 
     pub(crate) fn as_drive(&self) -> Arc<dyn Drive> {

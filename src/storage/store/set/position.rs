@@ -103,6 +103,7 @@ impl Position {
         let row = self.rows.row(self.slot);
         match row.state(self.index) {
             PositionState::Vacant => Box::new(FailingReader(Error::Offline(VACANT.into()))),
+            _ if row.members[self.index].is_destroyed() => Box::new(FailingReader(Error::Missing)),
             _ => row.members[self.index].read_shards(files),
         }
     }

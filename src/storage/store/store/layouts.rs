@@ -68,6 +68,13 @@ impl Store {
         };
         if let Some((namespace, stored)) = previous.as_ref().zip(layout.previous.as_ref()) {
             namespace.given_up.write().clone_from(&stored.given_up);
+            for drive in stored
+                .given_up
+                .iter()
+                .filter(|drive| layout.is_removed(**drive))
+            {
+                namespace.member(*drive).mark_destroyed();
+            }
         }
         let (owner, other) = match &previous {
             Some(previous) if previous.id == layout.owning_namespace() => {

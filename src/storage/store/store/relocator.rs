@@ -6,27 +6,55 @@ use std::sync::Arc;
 use drive::{KeySpace, RecordKey, VersionSelector};
 use futures_util::future::{BoxFuture, join_all};
 use quorum::{DriveMask, ProtocolRule, is_rule_disabled};
-use types::{Epoch, Slot, SlotMask};
+use types::{Epoch, RecordKind, Slot, SlotMask};
 
 use crate::commit::recovery::recover_key;
-use crate::error::Error;
+use crate::error::{Cause, Error};
 use crate::list::union_scan::{KeyReplicas, UnionScan};
 use crate::multipart::SetUploads;
 use crate::protocol::heal::HealDepth;
 use crate::record::location::{UploadLocation, locate_record};
+use crate::relocation::space::{DriveSpace, KeyBudget, SpaceLedger};
 use crate::relocation::versions::MoveOutcome;
 use crate::relocation::{KeyRelocation, newest_upload};
 use crate::set::fences::raise_fences;
 use crate::set::namespace::Namespace;
 use crate::store::Store;
 
-/// How many keys are moved concurrently.
+/// How many keys are moved concurrently, if their drives have room for all of them.
 const MOVE_CONCURRENCY: usize = 8;
 /// How often the large versions of a key are copied while clients can change it. What arrives during
 /// the last round is copied while the key's writers wait.
 const COPY_ROUNDS: usize = 3;
 /// The maximum number of record keys that one step visits.
 const KEYS_PER_STEP_MAX: usize = 512;
+
+/// Why keys could not be moved.
+#[derive(Debug, Clone, PartialEq, Eq, Default)]
+pub struct RelocationObstacles {
+    /// The drives with too little space, each with the most bytes that a key needs there.
+    pub space_shortages: BTreeMap<u16, u64>,
+    /// The last other failure. It is left out if the status of the drives explains it.
+    pub error: Option<Error>,
+}
+
+impl RelocationObstacles {
+    fn merge(&mut self, other: &Self) {
+        for (drive, bytes) in &other.space_shortages {
+            let most = self.space_shortages.entry(*drive).or_default();
+            *most = (*most).max(*bytes);
+        }
+        self.error = other.error.clone().or(self.error.take());
+    }
+}
+
+/// The state that the passes of one process share.
+#[derive(Default)]
+pub(super) struct RelocatorState {
+    space: SpaceLedger,
+    /// Those of the last complete pass and of the running one.
+    obstacles: parking_lot::Mutex<RelocationObstacles>,
+}
 
 /// The result of one relocation pass.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -37,6 +65,8 @@ pub struct RelocationPassStats {
     pub moved: u64,
     /// Keys that could not be moved yet. The next pass retries them.
     pub remaining: u64,
+    /// What kept them.
+    pub obstacles: RelocationObstacles,
     /// Open multipart uploads that keep their keys in the source sets.
     pub open_uploads: u64,
     /// The bucket and key of the last of these.
@@ -87,12 +117,15 @@ impl RelocationPass<'_> {
                 self.current = Some(relocator.start_scan(source, self.start_key.clone()).await);
                 return true;
             };
-            if relocator
+            let has_more = relocator
                 .move_batch(source, union, empty, &mut self.stats)
-                .await
-            {
+                .await;
+            let obstacles = &relocator.store.relocator_state.obstacles;
+            if has_more {
+                obstacles.lock().merge(&self.stats.obstacles);
                 return true;
             }
+            obstacles.lock().clone_from(&self.stats.obstacles);
             empty.retain(|slot, epoch| {
                 !self.is_resumed
                     && covers(source, *slot, union.fully_scanned_drives(*slot))
@@ -121,6 +154,21 @@ impl<'a> Relocator<'a> {
                 .iter()
                 .any(|slot| source.leaseholder.holds(slot))
         })
+    }
+
+    /// Sets the measured space of the drives, and the number of nodes that write to them. Copies to
+    /// a drive without a report are not limited.
+    pub fn report_space(self, drives: impl IntoIterator<Item = (u16, DriveSpace)>, nodes: usize) {
+        self.store.relocator_state.space.report(drives, nodes);
+    }
+
+    /// Returns why keys of this process could not be moved recently.
+    pub fn obstacles(self) -> RelocationObstacles {
+        let mut obstacles = self.store.relocator_state.obstacles.lock();
+        if !self.has_work() {
+            *obstacles = RelocationObstacles::default();
+        }
+        obstacles.clone()
     }
 
     /// Creates a pass that starts at the beginning, or at the position of an earlier one.
@@ -211,7 +259,8 @@ impl<'a> Relocator<'a> {
             }
         }
         let outcomes = join_all(batch.iter().map(|relocation| self.move_key(relocation))).await;
-        for (relocation, outcome) in batch.iter().zip(outcomes) {
+        for (relocation, (outcome, obstacles)) in batch.iter().zip(outcomes) {
+            stats.obstacles.merge(&obstacles);
             stats.moved += u64::from(outcome == MoveOutcome::Moved);
             stats.remaining += u64::from(outcome == MoveOutcome::Remaining);
             if outcome != MoveOutcome::Absent {
@@ -320,25 +369,55 @@ impl<'a> Relocator<'a> {
                 .is_none())
     }
 
-    async fn move_key(self, relocation: &KeyRelocation) -> MoveOutcome {
-        let result = self.try_move_key(relocation).await;
+    async fn move_key(self, relocation: &KeyRelocation) -> (MoveOutcome, RelocationObstacles) {
+        let mut budget = KeyBudget::new(&self.store.relocator_state.space);
+        let result = self.try_move_key(relocation, &mut budget).await;
         relocation.track_damage(result.as_ref().err());
-        match result {
-            Ok(outcome) => outcome,
-            Err(error) => {
-                let object = relocation
-                    .source
-                    .object_name(&relocation.key_location().record_key);
-                tracing::warn!(object, %error, "failed to relocate key; will retry");
-                MoveOutcome::Remaining
-            }
+        let mut obstacles = RelocationObstacles {
+            space_shortages: std::mem::take(&mut budget.shortages),
+            error: None,
+        };
+        let error = match result {
+            Ok(outcome) => return (outcome, RelocationObstacles::default()),
+            Err(error) => error,
+        };
+        let object = relocation
+            .source
+            .object_name(&relocation.key_location().record_key);
+        // These concern every key of a row, and the layout's status reports them.
+        if matches!(
+            error,
+            Error::Full | Error::Unavailable(Cause::TooFewWritableDrives)
+        ) {
+            tracing::debug!(object, %error, "postponed the relocation of a key");
+        } else {
+            tracing::warn!(object, %error, "failed to relocate key; will retry");
+            obstacles.error = Some(error);
         }
+        (MoveOutcome::Remaining, obstacles)
     }
 
-    async fn try_move_key(self, relocation: &KeyRelocation) -> Result<MoveOutcome, Error> {
+    async fn try_move_key(
+        self,
+        relocation: &KeyRelocation,
+        budget: &mut KeyBudget<'_>,
+    ) -> Result<MoveOutcome, Error> {
+        // A move ends with tombstones in the source. Without them, every copy would be wasted.
+        let source = &relocation.source;
+        let writable = source.writable_drives(RecordKind::Tombstone);
+        if writable.len() < source.standard.write_quorum_min() {
+            return Err(source.write_error(RecordKind::Tombstone));
+        }
         let mut copies = relocation.copy_lost().await?;
         for round in 1..=COPY_ROUNDS {
-            relocation.copy_large(&mut copies).await?;
+            let copied = relocation.copy_large(&mut copies, budget).await;
+            if copied == Err(Error::Full) {
+                // What an interrupted move has left in one of the sets may occupy the space.
+                copies.clear();
+                let _lock = self.store.lock_relocation(relocation).await?;
+                relocation.resolve_owner().await?;
+            }
+            copied?;
             let (_guard, _pins) = self.store.lock_relocation(relocation).await?;
             if let Some(outcome) = relocation
                 .move_versions(&mut copies, round == COPY_ROUNDS)

@@ -167,6 +167,26 @@ impl KeyCopy {
         header: &RecordHeader,
         is_present: bool,
     ) -> Result<(), TransferError> {
+        let mut files = Vec::new();
+        let copied = self.try_copy_record(header, is_present, &mut files).await;
+        if copied.is_err() {
+            for data in files {
+                // A drive that does not respond discards its staged files later.
+                if self.target.unstage(data).await.is_err() {
+                    break;
+                }
+            }
+        }
+        copied
+    }
+
+    /// Adds the files that the target has or stages for the record to `files`.
+    async fn try_copy_record(
+        &self,
+        header: &RecordHeader,
+        is_present: bool,
+        files: &mut Vec<types::DataId>,
+    ) -> Result<(), TransferError> {
         let (record, mut inline) = match self.read_record(self.source.as_ref(), header).await {
             // The change that removed it is in the change log.
             Ok(None) => return Ok(()),
@@ -190,7 +210,6 @@ impl KeyCopy {
             metadata => metadata?.extents,
         };
         let mut bytes = inline.as_ref().map_or(0, |frame| frame.len() as u64);
-        let mut files = Vec::new();
         for extent in extents
             .iter()
             .filter(|extent| extent.data_location == DataLocation::File)
@@ -226,8 +245,8 @@ impl KeyCopy {
             })
             .await?;
         // A drive accepts a multipart record even if staged parts have expired meanwhile.
-        for data in files
-            .into_iter()
+        for &data in files
+            .iter()
             .filter(|_| header.location == DataLocation::Parts)
         {
             if !has_file(self.target.as_ref(), data).await? {

@@ -198,7 +198,8 @@ impl Client {
             Some(Error::Unavailable(Cause::KeyRelocated)) => plan.changes_width,
             _ => false,
         };
-        if self.world.plan.has_hazard(Hazard::None) && !is_expected && !self.world.is_fault_free() {
+        let may_fail = is_expected || plan.full_drives;
+        if plan.has_hazard(Hazard::None) && !may_fail && !self.world.is_fault_free() {
             self.world
                 .net
                 .report_violation(format!("without any fault, {message}"));

@@ -7,6 +7,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod availability;
+mod capacity;
 mod catch_up;
 mod clients;
 mod drives;
@@ -65,10 +66,12 @@ const FOREIGN_SEEDS: u64 = 12;
 /// The number of simulations with the durable queue in `queue_delivers_every_change`: with the usual
 /// faults, and with node loss.
 const QUEUE_SEEDS: (u64, u64) = (14, 2);
-/// The number of simulations in `positions_move_safely` and `width_changes_safely`: one per shape.
+/// The number of simulations in each test of moves or changes of width: one per shape.
 const MOVE_SEEDS: u64 = 11;
 /// In `random_worlds_hold_invariants`, one in this many seeds runs a simulation with moves.
 const MOVES_ONE_IN: u64 = 9;
+/// In that test, one in this many seeds runs a simulation with full drives.
+const FULL_ONE_IN: u64 = 18;
 /// The search stops after this many failures.
 const FAILURES_MAX: usize = 20;
 /// The runs that all mutants together may use to replace their recorded seeds, unless
@@ -157,6 +160,9 @@ fn replay_seed() {
 
 /// Derives the plan for a seed and applies the overrides from the environment.
 fn plan_from_env(seed: u64, mutant: Option<Mutant>) -> SimulationPlan {
+    if env_u64("SARSEN_SIM_FULL").is_some() {
+        return full_drives_plan(seed, mutant);
+    }
     if env_u64("SARSEN_SIM_WIDTH").is_some() {
         return width_plan(seed, mutant);
     }
@@ -194,11 +200,14 @@ fn plan_from_env(seed: u64, mutant: Option<Mutant>) -> SimulationPlan {
     }
 }
 
-/// Like [`plan_from_env`], with moves for some seeds unless the environment selects a mode.
+/// Like [`plan_from_env`], with moves or full drives for some seeds unless the environment selects a mode.
 fn random_plan(seed: u64) -> SimulationPlan {
     let plan = plan_from_env(seed, None);
-    if seed.is_multiple_of(MOVES_ONE_IN) && mode_variables(&plan).next().is_none() {
+    let has_mode = mode_variables(&plan).next().is_some();
+    if seed.is_multiple_of(MOVES_ONE_IN) && !has_mode {
         moves_plan(seed, None)
+    } else if seed % FULL_ONE_IN == 1 && !has_mode {
+        full_drives_plan(seed, None)
     } else {
         plan
     }
@@ -207,6 +216,7 @@ fn random_plan(seed: u64) -> SimulationPlan {
 /// Returns the environment variables that make a seed expand to this plan.
 fn mode_variables(plan: &SimulationPlan) -> impl Iterator<Item = &'static str> {
     let modes = [
+        ("SARSEN_SIM_FULL", plan.full_drives),
         (
             "SARSEN_SIM_WIDTH",
             plan.moves.is_some() && plan.changes_width,
@@ -238,6 +248,14 @@ fn width_plan(seed: u64, mutant: Option<Mutant>) -> SimulationPlan {
         seed,
         mutant,
         ..SimulationPlan::with_width_changes(seed % SCHEDULE_STRIDE)
+    }
+}
+
+fn full_drives_plan(seed: u64, mutant: Option<Mutant>) -> SimulationPlan {
+    SimulationPlan {
+        seed,
+        mutant,
+        ..SimulationPlan::with_full_drives(seed % SCHEDULE_STRIDE)
     }
 }
 
@@ -524,6 +542,15 @@ fn width_changes_safely() {
     );
     if let Some(Failure { plan, error }) = failures.first() {
         panic!("SARSEN_SIM_WIDTH=1 SARSEN_SIM_SEED={}: {error}", plan.seed);
+    }
+}
+
+#[test]
+fn width_changes_on_full_drives() {
+    let plan = SimulationPlan::with_full_drives;
+    let (_, failures) = search(0..MOVE_SEEDS, Duration::MAX, plan, 1);
+    if let Some(Failure { plan, error }) = failures.first() {
+        panic!("SARSEN_SIM_FULL=1 SARSEN_SIM_SEED={}: {error}", plan.seed);
     }
 }
 

@@ -154,6 +154,9 @@ impl Node {
         loop {
             sleep(DRIVE_POLL_INTERVAL).await;
             clients.iter().for_each(DriveClient::poll_status);
+            if world.plan.full_drives {
+                crate::capacity::report_space(world, &services.store);
+            }
         }
     }
 }

@@ -41,15 +41,20 @@ pub(crate) async fn change_widths(world: Arc<World>, mut rng: Rng) {
     let cancel_odds = rng.pick(&[3, 10, 100]);
     loop {
         sleep(rng.millis(1, interval_ms)).await;
-        let layout = world.layout();
-        let change = match layout.previous {
-            None => plan_rows(&world, &layout, &mut rng).map(LayoutChange::ChangeWidth),
+        let change = match world.layout().previous {
+            None => plan_change(&world, &mut rng),
             Some(_) => rng.one_in(cancel_odds).then_some(LayoutChange::Cancel),
         };
         if let Some(change) = change {
             change_layout(&world, change, &mut rng).await;
         }
     }
+}
+
+/// Returns a random change of width, unless one is running.
+pub(crate) fn plan_change(world: &World, rng: &mut Rng) -> Option<LayoutChange> {
+    let layout = Some(world.layout()).filter(|layout| layout.previous.is_none())?;
+    plan_rows(world, &layout, rng).map(LayoutChange::ChangeWidth)
 }
 
 /// Returns random rows that tolerate the run's data loss, or `None` if too many drives are lost.

@@ -34,7 +34,7 @@ use crate::partial::{self, PartialPlan};
 use crate::queue::{self, QueueOracle};
 use crate::rng::Rng;
 use crate::transport::node_id;
-use crate::{handles, operators, oracles, width};
+use crate::{capacity, handles, operators, oracles, width};
 
 /// A run that exceeds this simulated time is considered hung.
 const SIMULATED_TIME_MAX: Duration = Duration::from_secs(3_600);
@@ -66,6 +66,8 @@ pub(crate) struct SimulationPlan {
     pub(crate) victim: (usize, usize),
     /// Whether the width of the rows keeps changing.
     pub(crate) changes_width: bool,
+    /// Whether the drives have a capacity, and run out of space.
+    pub(crate) full_drives: bool,
     pub(crate) versioning: Versioning,
     /// Whether objects are encrypted.
     pub(crate) encrypted: bool,
@@ -168,6 +170,7 @@ impl SimulationPlan {
             delay_max_ms: rng.pick(&[1, 10, 60]),
             lease_churn: false,
             changes_width: sets > 1 && !rng.one_in(3),
+            full_drives: false,
             versioning: if rng.one_in(4) {
                 Versioning::Enabled
             } else {
@@ -542,6 +545,9 @@ fn start_nemesis(world: &Arc<World>) -> JoinSet<()> {
     if plan.changes_width {
         nemesis.spawn(width::change_widths(Arc::clone(world), rng(75)));
     }
+    if plan.full_drives {
+        nemesis.spawn(capacity::change_limits(Arc::clone(world), rng(76)));
+    }
     if plan.expires_staged {
         nemesis.spawn(expire_staged_files(Arc::clone(world), rng(8)));
     }
@@ -627,13 +633,20 @@ async fn run_phases(world: &Arc<World>) -> Result<(), String> {
     }
     nemesis.shutdown().await;
     world.clear_faults();
+    capacity::lift_limits(world);
     world.fault_free.store(true, Ordering::Relaxed);
     work().await?;
     // An operator's last action may have cut a node off from Raft.
     (0..plan.nodes).for_each(|node| world.net.block_raft(node, Duration::ZERO));
     moves::end_losses(world).await?;
     oracles::read_while_degraded(world, history).await?;
+    if plan.full_drives {
+        capacity::check_change_ends(world).await?;
+    }
     oracles::check_healed(world).await?;
+    if plan.full_drives {
+        capacity::check_nothing_staged(world).await?;
+    }
     // Tasks of killed processes may block forever, but further work must not add to them.
     oracles::check_quiescent(world, (!world.net.has_restarts()).then_some(tasks)).await?;
     let tasks = oracles::alive_tasks();

@@ -39,6 +39,7 @@ mod races;
 mod rebuild;
 mod reencode;
 mod relocation;
+mod relocation_space;
 mod reversed_relocation;
 mod rolled_back;
 mod rows;

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use drive::{Fault, MemoryDrive};
+use layout::DriveRole;
 use quorum::ProtocolRule;
 use store::{
     Error, EtagPattern, HealDepth, ListRequest, ListedVersion, Preconditions, PutParams, Store,
@@ -57,7 +58,8 @@ impl TwoWidths {
             put(&store, name, &content(size, 7)).await;
             model.insert(name, vec![(VersionId::Null, content(size, 7))]);
         }
-        for seed in 0..3 {
+        // Enough to be moved in batches.
+        for seed in 0..7 {
             write(&store, &mut model, "versions", seed).await;
         }
         let id = create(&store, "parts").await.unwrap();
@@ -748,6 +750,50 @@ fn give_up_first_drive(widths: &TwoWidths, epoch: u64) -> Store {
     let store = config.start(StoreServices::fixture());
     grant(&store, epoch);
     store
+}
+
+#[tokio::test(start_paused = true)]
+async fn version_that_is_lost_with_a_destroyed_drive_does_not_keep_its_key() {
+    for size in [99, 200 << 10] {
+        let widths = TwoWidths::from_old(&Fixture::new(4, 1), 2, 1);
+        let before = widths.store(1, Stage::Old);
+        let mut versions = Vec::new();
+        for seed in 0..2 {
+            let (params, bytes) = (versioned_params(size), content(size, seed));
+            versions.push(
+                try_put(&before, "k", &params, &bytes)
+                    .await
+                    .unwrap()
+                    .version,
+            );
+        }
+        quiesce().await;
+        let drive = &widths.old.drives[1];
+        let lost = headers(drive, "k").await.pop().unwrap();
+        let damage = |drive: &MemoryDrive| {
+            drive.remove_shard(lost.data_id)
+                || drive.corrupt_inline(&record_key("k"), lost.created_seq, lost.seq, 0)
+        };
+        // One more than the parity covers, together with the first drive.
+        let damaged = &widths.old.drives[1..=lost.geometry.parity()];
+        assert!(damaged.iter().all(damage));
+
+        let store = give_up_first_drive(&widths, 2);
+        let mut layout = widths.layout(Stage::Relocating);
+        layout.previous.as_mut().unwrap().given_up.insert(0);
+        for role in [DriveRole::Draining, DriveRole::Removed] {
+            layout.drives[0].role = role;
+            store.apply_layout(&layout, &[], || {});
+            assert_eq!(run_pass(store.relocator()).await.remaining, 1);
+            tokio::time::sleep(Duration::from_secs(31)).await;
+            let moved = run_pass(store.relocator()).await.moved;
+            assert_eq!(moved == 1, role == DriveRole::Removed, "{size} {role:?}");
+        }
+        relocate_all(&store, "destroyed").await;
+        assert!(get(&store, "k").await == Ok(content(size, 1)));
+        let read = get_version(&store, "k", Some(versions[0])).await;
+        assert_eq!(read.err(), Some(Error::Damaged));
+    }
 }
 
 /// Starts an upload of `k` whose record reaches only one old drive.

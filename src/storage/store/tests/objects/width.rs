@@ -279,6 +279,7 @@ async fn leaseholder_accepts_only_inline_writes_staged_for_the_wrong_namespace()
     let result = try_put(&stale, "k", &put_params(large.len()), &large).await;
     assert!(matches!(result, Err(Error::Unavailable(_))), "{result:?}");
     assert_eq!(get(&leaseholder, "k").await, Err(Error::NoSuchKey));
+    assert_eq!(widths.old.drives[0].staged_files(), []);
     put(&stale, "k", b"small").await;
     assert_eq!(get(&leaseholder, "k").await.unwrap(), b"small");
     widths.apply(&stale, Stage::Relocating);
