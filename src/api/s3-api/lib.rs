@@ -31,6 +31,7 @@
 mod archive;
 mod bucket;
 mod copy;
+mod download;
 mod error;
 mod events;
 mod expiration;

@@ -9,8 +9,9 @@ pub(crate) mod quota;
 pub(crate) mod tagging;
 mod veeam;
 
-use std::sync::OnceLock;
+use std::sync::{Arc, OnceLock};
 
+use admission::Connection;
 use auth::Action;
 use futures_util::StreamExt;
 use http::StatusCode;
@@ -32,6 +33,7 @@ use types::{
     BucketName, ByteRange, Etag, ObjectKey, RangeSpec, SequenceNumber, Timestamp, VersionId,
 };
 
+use crate::download;
 use crate::error::{map_store_error, map_write_error};
 use crate::events::publish_read;
 use crate::expiration::{expiration_of, with_expiration};
@@ -688,7 +690,10 @@ pub(crate) async fn get(
     op: &ReadObject,
     req: &S3Request,
 ) -> Result<S3Response, S3Error> {
-    let mut starter = ReadStarter::default();
+    let mut starter = ReadStarter {
+        client: Some(&req.body_state.admission),
+        ..ReadStarter::default()
+    };
     loop {
         let plan = match plan_read(handler, op, req, "GET").await {
             Ok(plan) => plan,
@@ -710,12 +715,14 @@ const READ_ATTEMPTS_MAX: usize = 4;
 /// Reads the first bytes before a response starts, so that corruption produces an error response
 /// rather than a truncated body.
 #[derive(Default)]
-pub(crate) struct ReadStarter {
+pub(crate) struct ReadStarter<'a> {
+    /// The connection that the data is sent on, unless it is copied.
+    client: Option<&'a Arc<Connection>>,
     attempts: usize,
     last_seq: Option<SequenceNumber>,
 }
 
-impl ReadStarter {
+impl ReadStarter<'_> {
     /// Starts reading a version that was just looked up.
     ///
     /// Returns `None` if the lookup should be repeated: the data of a concurrently overwritten
@@ -729,7 +736,10 @@ impl ReadStarter {
         self.attempts += 1;
         let before = self.last_seq.replace(found.header.seq);
         let can_retry = self.attempts < READ_ATTEMPTS_MAX && before != self.last_seq;
-        let mut bytes = sse::plaintext_stream(found, range, sse_mode);
+        let mut bytes = match self.client {
+            Some(client) => download::start(client, found, range, sse_mode)?,
+            None => sse::plaintext_stream(found.into(), range, sse_mode.map(SseMode::data_key)),
+        };
         let first = match bytes.next().await {
             Some(Err(store::Error::Damaged)) if can_retry => return Ok(None),
             first => first.transpose().map_err(|error| map_store_error(&error))?,

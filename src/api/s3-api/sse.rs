@@ -8,6 +8,8 @@ mod decrypt;
 mod plaintext;
 pub(crate) mod replication;
 
+use std::sync::Arc;
+
 use auth::Action;
 pub(crate) use body::EncryptingBody;
 use cluster_state::Bucket;
@@ -16,11 +18,11 @@ use futures_util::StreamExt;
 use http::header::HeaderName;
 use iam::{bucket_encryption, map_kms_error};
 use s3_types::{BucketEncryption, CustomerKey, Encryption, ErrorCode, S3Error, key_arn};
-use store::{Checksum, Extent, ObjectMetadata, StoredVersion};
+use store::{Checksum, Extent, ObjectMetadata, StoredVersion, Verification};
 use types::{BucketId, ByteRange, Etag, ObjectKey};
 use zeroize::Zeroizing;
 
-use self::decrypt::decrypt_range;
+use self::decrypt::decrypt_shared;
 use crate::handler::S3Handler;
 use crate::metadata::{KEY_ID_HEADER, SSE_HEADER, envelope_kind};
 use crate::request::S3Request;
@@ -71,6 +73,11 @@ enum ReportedSse {
 }
 
 impl SseMode {
+    /// Returns the key that the object's data is encrypted with.
+    pub(crate) fn data_key(&self) -> &DataKey {
+        &self.key
+    }
+
     fn new(key: DataKey, kind: &EnvelopeKind, customer: Option<&CustomerKey>) -> Self {
         let reported = match kind {
             EnvelopeKind::SseC => {
@@ -448,12 +455,14 @@ pub(crate) fn encrypt_part_digests<'e>(
 
 /// Streams a range of an object, decrypting it if necessary.
 pub(crate) fn plaintext_stream(
-    found: StoredVersion,
+    found: Arc<StoredVersion>,
     range: ByteRange,
-    sse_mode: Option<&SseMode>,
+    key: Option<&DataKey>,
 ) -> ObjectBytes {
-    match sse_mode {
-        Some(sse_mode) => decrypt_range(found, range, &sse_mode.key),
-        None => found.stream(range).boxed(),
+    match key {
+        Some(key) => decrypt_shared(found, range, key),
+        None => found
+            .stream_with(range, Verification::FrameChecksums)
+            .boxed(),
     }
 }

@@ -9,9 +9,6 @@ use std::sync::Arc;
 
 use admin_types::tenants::CallerClass;
 
-/// An account may hold this many times what it leaves free: three quarters if it is alone.
-const HELD_PER_FREE_MAX: usize = 3;
-
 /// The owner that a request is charged to. The default is that of an unidentified caller.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Account {
@@ -30,16 +27,37 @@ pub(crate) struct Budget {
     reserve: usize,
     /// The most that an account other than an administrator's may hold.
     account_max: usize,
+    /// An account may hold this many times what it leaves free.
+    held_per_free: usize,
+    /// Public callers leave the unreserved capacity divided by this to users.
+    user_reserve_divisor: usize,
 }
 
 impl Budget {
-    /// Creates a budget that reserves a sixteenth for administrators.
+    /// Creates a budget that reserves a sixteenth for administrators. Public callers get half of the
+    /// rest, and a lone account three quarters of what its class gets.
     pub(crate) fn new(capacity: usize) -> Self {
         Self {
             capacity,
             reserve: capacity / 16,
             account_max: usize::MAX,
+            held_per_free: 3,
+            user_reserve_divisor: 2,
         }
+    }
+
+    /// Raises both fractions to 15/16, for a resource that one audience needs nearly all of.
+    pub(crate) fn with_wide_shares(self) -> Self {
+        Self {
+            held_per_free: 15,
+            user_reserve_divisor: 16,
+            ..self
+        }
+    }
+
+    /// Returns how much an account may hold if it leaves this much free.
+    fn share_for(&self, free: usize) -> usize {
+        self.held_per_free.saturating_mul(free + 1)
     }
 
     pub(crate) fn with_reserve(self, reserve: usize) -> Self {
@@ -59,7 +77,9 @@ impl Budget {
         match class {
             CallerClass::Administrator => self.capacity,
             CallerClass::User => unreserved,
-            CallerClass::Link | CallerClass::Anonymous => unreserved.div_ceil(2),
+            CallerClass::Link | CallerClass::Anonymous => {
+                unreserved - unreserved / self.user_reserve_divisor
+            }
         }
     }
 }
@@ -207,6 +227,7 @@ impl<W> Allocator<W> {
         let Some(left) = self.free_for(account.class).checked_sub(amount) else {
             return false;
         };
+        let share_for = |free| self.budget.share_for(free);
         let held = self.held(account);
         if held == 0 {
             // A first request may exceed the share, but only once for each user.
@@ -242,11 +263,6 @@ impl<W> Allocator<W> {
         self.used_by_class[account.class as usize] += amount;
         *self.held.entry(account.clone()).or_default() += amount;
     }
-}
-
-/// Returns how much an account may hold if it leaves this much free.
-fn share_for(free: usize) -> usize {
-    HELD_PER_FREE_MAX.saturating_mul(free + 1)
 }
 
 #[cfg(test)]

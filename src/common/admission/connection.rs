@@ -1,9 +1,13 @@
 //! The resources that one client connection holds.
 
+mod download;
 mod task;
 
+use std::future::poll_fn;
 use std::net::IpAddr;
+use std::pin::pin;
 use std::sync::{Arc, OnceLock};
+use std::task::Poll;
 use std::time::Duration;
 
 use admin_types::tenants::{CallerClass, RateLimits, Scope, Subject};
@@ -15,6 +19,8 @@ use s3_types::{ErrorCode, S3Error};
 use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot};
 use tokio::time::{Instant, sleep};
 
+pub use self::download::{Buffering, DOWNLOAD_PIECE_LEN};
+use self::download::{Download, Pace};
 use self::task::CredentialCheck;
 use crate::table::{Class, Position};
 use crate::{Account, AdmissionControl, Limit, Permit, Resource, Traffic};
@@ -48,6 +54,9 @@ struct State {
     reservations: Vec<Arc<Permit>>,
     /// If a complete response is still buffered: how many reservations belong to ended requests.
     unwritten: Option<usize>,
+    /// Held while a download is buffered, and then until its data has been written.
+    download_buffers: Option<Permit>,
+    pace: Pace,
 }
 
 #[derive(Debug, Default)]
@@ -67,6 +76,13 @@ struct Request {
     /// The bytes that the request buffers.
     memory: usize,
     eviction_warning: Option<oneshot::Sender<()>>,
+    download: Option<Download>,
+}
+
+impl Request {
+    fn is_unbuffered(&self) -> bool {
+        self.download.is_some_and(|download| !download.is_buffered)
+    }
 }
 
 /// A change of the cluster state that is charged to an account.
@@ -106,6 +122,8 @@ impl Connection {
                 request: Request::default(),
                 reservations: Vec::new(),
                 unwritten: None,
+                download_buffers: None,
+                pace: Pace::default(),
             }),
         })
     }
@@ -164,12 +182,16 @@ impl Connection {
         state.request.traffic = None;
         state.request.credential = None;
         state.request.window = None;
+        state.request.download = None;
         state.unwritten = Some(state.reservations.len());
     }
 
     /// Releases the reservations of ended requests, once the write buffer is empty.
     pub fn release_written(&self) {
         let mut state = self.state.lock();
+        if state.request.download.is_none() || state.request.is_unbuffered() {
+            state.download_buffers = None;
+        }
         let Some(count) = state.unwritten.take() else {
             return;
         };
@@ -189,6 +211,7 @@ impl Connection {
         let mut state = self.state.lock();
         state.unwritten = None;
         state.reservations.clear();
+        state.download_buffers = None;
         self.control.table.lock().remove(state.position);
     }
 
@@ -335,7 +358,7 @@ impl Connection {
         if self.state.lock().request.has_slot {
             return Ok(false);
         }
-        let slot = self.acquire(Resource::Requests, 1).await?;
+        let slot = self.wait_for_request_slot().await?;
         let has_waited = self.enter_window().await || slot.has_waited();
         let mut state = self.state.lock();
         state.request.has_slot = true;
@@ -344,6 +367,30 @@ impl Connection {
             self.reclassify(&mut state, Class::Anonymous);
         }
         Ok(has_waited)
+    }
+
+    async fn wait_for_request_slot(&self) -> Result<Permit, S3Error> {
+        let account = self.account();
+        let slots = self.control.pool(Resource::Requests);
+        // A download that has begun cannot report an error, so it waits for its next object.
+        while self.is_download() {
+            if let Some(slot) = slots.acquire(&account, 1).await {
+                return Ok(slot);
+            }
+        }
+        let mut slot = pin!(self.acquire(Resource::Requests, 1));
+        if let Poll::Ready(slot) = poll_fn(|cx| Poll::Ready(slot.as_mut().poll(cx))).await {
+            return slot;
+        }
+        // A crowd of anonymous viewers waits like the holders of a link, safe from eviction.
+        let connections = self.control.pool(Resource::ActiveConnections);
+        let is_anonymous = !self.state.lock().request.is_authenticated;
+        if is_anonymous && let Some(permit) = connections.try_acquire(&account, 1) {
+            let mut state = self.state.lock();
+            state.reservations.push(permit.into());
+            self.reclassify(&mut state, Class::Anonymous);
+        }
+        slot.await
     }
 
     /// Waits for the memory of a request body, and holds it.

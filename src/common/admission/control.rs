@@ -20,6 +20,8 @@ use crate::turns::ContentionDetector;
 const UNAUTHENTICATED_CONNECTIONS_MIN: usize = 512;
 /// Unauthenticated connections allowed per request slot.
 const UNAUTHENTICATED_CONNECTIONS_PER_SLOT: usize = 2;
+/// One concurrent read for an unbuffered download is allowed per this many bytes of memory.
+const MEMORY_PER_DOWNLOAD_READ: usize = 16 << 20;
 /// How often to retry while no connection can be evicted.
 const EVICTION_RETRY_INTERVAL: Duration = Duration::from_millis(2);
 
@@ -95,6 +97,25 @@ impl AdmissionControl {
         let active = Budget::new(connections - connections / 4);
         self.pool(Resource::ActiveConnections)
             .configure(active, Duration::ZERO);
+        let downloads = Budget::new(connections - connections / 8).with_wide_shares();
+        self.pool(Resource::Downloads)
+            .configure(downloads, Duration::ZERO);
+    }
+
+    /// Sizes the limits of downloads for a process that may use `memory` bytes.
+    pub fn set_memory_limit(&self, memory: u64) {
+        let memory = usize::try_from(memory).unwrap_or(usize::MAX);
+        let reads = (memory / MEMORY_PER_DOWNLOAD_READ).clamp(4, 512);
+        for (resource, budget) in [
+            (
+                Resource::DownloadMemory,
+                Budget::new(memory / 8 * 5).with_wide_shares(),
+            ),
+            (Resource::DownloadBuffers, Budget::new(memory / 4)),
+            (Resource::DownloadReads, Budget::new(reads)),
+        ] {
+            self.pool(resource).configure(budget, resource.wait_max());
+        }
     }
 
     /// Sets the number of request slots, and the timeout for acquiring a slot or memory.

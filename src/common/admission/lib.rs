@@ -7,7 +7,8 @@
 //! # Invariants
 //!
 //! - Only administrators can use the reserve of a resource.
-//! - Public callers, who have a link or no credential, together use at most half of a resource.
+//! - Public callers, who have a link or no credential, together use at most half of a resource,
+//!   except for downloads.
 //! - Waiting requests are served in the order of how little their accounts hold.
 
 mod allocator;
@@ -27,7 +28,7 @@ pub use allocator::Account;
 pub use bucket_stats::{
     BucketCounters, BucketRequest, BucketStats, OperationCounters, TTFB_SECONDS,
 };
-pub use connection::{Connection, Proposal};
+pub use connection::{Buffering, Connection, DOWNLOAD_PIECE_LEN, Proposal};
 pub use control::{AdmissionControl, Occupancy};
 pub use limit::{Limit, Resource};
 pub use meter::{Meters, Traffic, busiest};

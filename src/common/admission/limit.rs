@@ -7,7 +7,7 @@ use crate::allocator::Budget;
 /// A resource that accounts share. Amounts are bytes for memory, and otherwise counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Resource {
-    /// Connections with an authenticated request, running or waiting.
+    /// Connections with a request that is running or waiting, other than a download.
     ActiveConnections,
     /// S3 request slots.
     Requests,
@@ -27,11 +27,19 @@ pub enum Resource {
     Proposals,
     /// Versions on their way to the standby site.
     StandbyTransfers,
+    /// Connections with a download.
+    Downloads,
+    /// Memory that downloads hold until they end.
+    DownloadMemory,
+    /// Memory with which the downloads of fast clients read ahead.
+    DownloadBuffers,
+    /// Reads in progress for downloads without such buffers.
+    DownloadReads,
 }
 
 impl Resource {
     /// All resources, in declaration order.
-    pub(crate) const ALL: [Self; 10] = [
+    pub(crate) const ALL: [Self; 14] = [
         Self::ActiveConnections,
         Self::Requests,
         Self::AdminRequests,
@@ -42,12 +50,20 @@ impl Resource {
         Self::AdminStreams,
         Self::Proposals,
         Self::StandbyTransfers,
+        Self::Downloads,
+        Self::DownloadMemory,
+        Self::DownloadBuffers,
+        Self::DownloadReads,
     ];
 
     /// Returns the size, until the configuration sets another.
     pub(crate) fn budget(self) -> Budget {
         match self {
-            Self::ActiveConnections => Budget::new(usize::MAX),
+            Self::ActiveConnections
+            | Self::Downloads
+            | Self::DownloadMemory
+            | Self::DownloadBuffers
+            | Self::DownloadReads => Budget::new(usize::MAX),
             Self::Requests => Budget::new(0),
             Self::AdminRequests => Budget::new(4).with_reserve(1).with_account_max(1),
             Self::Memory => Budget::new(192 << 20),
@@ -63,7 +79,7 @@ impl Resource {
     /// Returns how long a request may wait, until the configuration sets another time.
     pub(crate) fn wait_max(self) -> Duration {
         match self {
-            Self::StandbyTransfers => Duration::MAX,
+            Self::StandbyTransfers | Self::DownloadReads => Duration::MAX,
             Self::AdminRequests => Duration::from_secs(60),
             _ => Duration::from_secs(30),
         }
@@ -127,6 +143,10 @@ impl Limit {
             Self::Share(Resource::AdminStreams) => "admin_streams",
             Self::Share(Resource::Proposals) => "proposals",
             Self::Share(Resource::StandbyTransfers) => "standby_transfers",
+            Self::Share(Resource::Downloads) => "downloads",
+            Self::Share(Resource::DownloadMemory) => "download_memory",
+            Self::Share(Resource::DownloadBuffers) => "download_buffers",
+            Self::Share(Resource::DownloadReads) => "download_reads",
             Self::UnauthenticatedRequests => "unauthenticated_requests",
             Self::UnauthenticatedMemory => "unauthenticated_memory",
             Self::Connections => "connections",

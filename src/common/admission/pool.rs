@@ -162,6 +162,10 @@ impl Permit {
         })
     }
 
+    pub(crate) fn belongs_to(&self, pool: &Arc<Pool>) -> bool {
+        Arc::ptr_eq(&self.pool, pool)
+    }
+
     pub(crate) fn has_waited(&self) -> bool {
         self.ticket.is_some()
     }

@@ -24,11 +24,11 @@ const PENDING_EVICTIONS_MAX: usize = 128;
 /// What a connection is doing, which decides when it may be evicted. Later ones rank higher.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Class {
-    /// Its current or last request has neither a verified credential nor a request slot.
+    /// Its current or last request has no verified credential, and has not been admitted.
     Unauthenticated,
     /// Its last request was authenticated, and is complete.
     Idle,
-    /// It is serving an anonymous request that has a request slot.
+    /// It is serving an admitted anonymous request, or the download of a link.
     Anonymous,
     /// It is serving an authenticated request.
     Authenticated,

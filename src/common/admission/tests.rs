@@ -166,6 +166,74 @@ async fn a_slot_is_held_until_the_response_is_written() {
     assert!(try_slot(&second));
 }
 
+/// Starts a download on a new connection.
+fn download(control: &Arc<AdmissionControl>, class: CallerClass) -> Option<Arc<Connection>> {
+    let connection = anonymous(control);
+    let account = Account {
+        class,
+        user: format!("{class:?}").into(),
+    };
+    // All but the wait for a turn happens at once.
+    connection
+        .identify(account, &RateLimits::default())
+        .now_or_never();
+    assert!(try_slot(&connection));
+    if connection.begin_download(0).is_err() {
+        connection.close();
+        return None;
+    }
+    Some(connection)
+}
+
+#[tokio::test(start_paused = true)]
+async fn five_thousand_public_downloads_fit_one_gibibyte_and_leave_room_for_users() {
+    for class in [CallerClass::Anonymous, CallerClass::Link] {
+        let control = control(128, 10_000);
+        control.set_memory_limit(1 << 30);
+        let viewers: Vec<_> = std::iter::from_fn(|| download(&control, class)).collect();
+        assert!((5000..6000).contains(&viewers.len()), "{}", viewers.len());
+        let buffered = viewers.iter().filter(|viewer| !viewer.is_unbuffered());
+        assert_eq!(buffered.count(), 45);
+        let user = download(&control, CallerClass::User).unwrap();
+        assert!(!user.is_unbuffered());
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_slow_client_gives_up_its_buffers_once_they_are_written() {
+    let control = control(4, 100);
+    control.set_memory_limit(8 << 20);
+    let first = download(&control, CallerClass::Administrator).unwrap();
+    let second = download(&control, CallerClass::Administrator).unwrap();
+    assert_eq!(first.buffering(), Some(Buffering::Probing));
+    assert_eq!(second.buffering(), Some(Buffering::Piece));
+
+    first.record_write(128 << 10, Duration::from_secs(1));
+    second.record_write(1 << 20, Duration::ZERO);
+    assert!(first.is_unbuffered() && second.is_unbuffered());
+    assert!(!first.is_contended());
+
+    first.release_written();
+    second.record_write(1 << 20, Duration::ZERO);
+    assert_eq!(second.buffering(), Some(Buffering::Full));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_download_waits_for_the_slot_of_its_next_object_beyond_the_deadline() {
+    let control = control(1, 100);
+    let archive = download(&control, CallerClass::User).unwrap();
+    let other = user(&control);
+    assert!(try_slot(&other));
+    let release = async {
+        sleep(3 * WAIT + WAIT / 2).await;
+        finish(&other);
+    };
+    let (slot, ()) = tokio::join!(archive.acquire_request_slot(), release);
+    slot.unwrap();
+    archive.begin_download(0).unwrap();
+    assert!(try_slot(&user(&control)));
+}
+
 #[tokio::test(start_paused = true)]
 async fn public_callers_cannot_use_the_memory_of_users() {
     let control = control(4, 100);

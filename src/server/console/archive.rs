@@ -116,6 +116,7 @@ async fn open_archive(
     }
     let mut archive = Archive {
         client,
+        connection: Arc::clone(connection),
         bucket: bucket.to_owned(),
         folder: prefix.trim_end_matches(|c| c != '/').to_owned(),
         keys,
@@ -223,6 +224,7 @@ fn safe_path(path: &str) -> String {
 /// An archive that is being sent.
 struct Archive {
     client: ApiClient,
+    connection: Arc<Connection>,
     bucket: String,
     /// The prefix that entry names omit.
     folder: String,
@@ -276,6 +278,8 @@ impl Archive {
             .client
             .send(ApiRequest::s3(&self.bucket, key, &[])?)
             .await?;
+        // The lookup of each object takes a request slot, which a slow client must not keep.
+        self.connection.begin_download(0)?;
         let (head, body) = match check_status(response).await {
             Ok(response) => response.into_parts(),
             Err(error) if error.status.is_client_error() => {

@@ -6,6 +6,7 @@
 mod handshake;
 mod header_case;
 mod request;
+mod socket;
 mod timeouts;
 
 use std::error::Error as StdError;
@@ -32,10 +33,11 @@ use parking_lot::Mutex;
 use request::{InFlightGuard, respond};
 use rustix::io::Errno;
 use server_config::{Address, Limits};
-use server_host::descriptors_max;
 use server_host::panics::contain;
+use server_host::{descriptors_max, memory_max};
+use socket::ClientStream;
 use timeouts::{Activity, TimeoutStream, Timeouts};
-use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, duplex};
+use tokio::io::{DuplexStream, duplex};
 use tokio::net::{TcpListener, TcpSocket, TcpStream, lookup_host};
 use tokio::sync::{Semaphore, watch};
 use tokio::task::JoinSet;
@@ -235,6 +237,7 @@ impl<S: Service> HttpServer<S> {
         metrics
             .admission
             .set_connection_limit(connections_max as usize);
+        metrics.admission.set_memory_limit(memory_max());
         Self {
             service: Arc::new(service),
             tls,
@@ -443,7 +446,7 @@ impl<S: Service> HttpServer<S> {
         admission_entry: &Arc<Connection>,
         mut stop: watch::Receiver<bool>,
     ) where
-        T: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+        T: ClientStream + Send + 'static,
     {
         let activity = Arc::new(Activity::new(Arc::clone(admission_entry)));
         let metrics = Arc::clone(&self.metrics);

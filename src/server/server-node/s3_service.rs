@@ -23,7 +23,7 @@ use tokio::sync::{mpsc, watch};
 use crate::local_node::LocalNode;
 
 /// By default, one concurrent request is allowed per this many bytes of memory, within the bounds
-/// below. A slow download holds a quarter of it.
+/// below. A request holds up to a quarter of it.
 const MEMORY_PER_REQUEST: u64 = 8 << 20;
 const REQUESTS_MIN: usize = 4;
 const REQUESTS_MAX: usize = 512;

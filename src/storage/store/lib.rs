@@ -131,6 +131,7 @@ pub use set::bucket_state::{BucketStateSource, ClusterClock};
 pub use set::lifecycle_source::{LifecycleChange, LifecycleSource};
 pub use set::services::{HISTORY_WINDOW_LEN, StoreServices};
 pub use shards::Verification;
+pub use shards::pieces::PieceReader;
 pub use shards::staging::Body;
 pub use shards::stream::StoredVersion;
 pub use store::drain::BucketWriteGuard;

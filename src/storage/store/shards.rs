@@ -2,8 +2,10 @@
 //!
 //! The submodules stage the shards of a write, read inline shards and stream whole versions.
 
+mod content_check;
 pub(crate) mod inline;
 mod offload;
+pub(crate) mod pieces;
 mod read_ahead;
 pub(crate) mod staging;
 pub(crate) mod stream;
@@ -15,6 +17,7 @@ use bytes::Bytes;
 use drive::{RecordKey, ShardRead, ShardReader};
 use erasure::{Codec, FRAME_HEADER_LEN, FrameId, Layout, ShardKey, StripeSpan};
 use futures_util::StreamExt;
+use futures_util::future::try_join_all;
 use futures_util::stream::FuturesUnordered;
 use quorum::{DriveMask, ShardHealth};
 use types::{DataId, Geometry, Slot};
@@ -77,6 +80,29 @@ impl ExtentReader {
             Ok(bytes.slice(span.range_in_shard(*shard)))
         };
         wanted.iter().map(chunk).collect()
+    }
+
+    /// Reads only the bytes of a span, and not the rest of their frames, so nothing is verified.
+    /// Returns `None` if a drive fails or is slow.
+    pub(crate) async fn read_unverified(&self, span: &StripeSpan) -> Option<Vec<Bytes>> {
+        let data_offset = self.layout.frame_offset(span.stripe) + FRAME_HEADER_LEN as u64;
+        let read = |shard: usize| async move {
+            let drive = self.drive_of(shard);
+            let reader = self.readers.get(drive);
+            let reader = reader.filter(|_| !self.set.stragglers().is_slow(drive));
+            let range = span.range_in_shard(shard);
+            let read = reader.ok_or(())?.read(ShardRead {
+                data: self.data,
+                offset: data_offset + range.start as u64,
+                len: range.len(),
+                direct: false,
+            });
+            let bytes = read.await.ok();
+            bytes.filter(|bytes| bytes.len() == range.len()).ok_or(())
+        };
+        let reads = try_join_all(span.shards().map(read));
+        let reads = tokio::time::timeout(self.set.hedge.delay(), reads);
+        reads.await.ok()?.ok()
     }
 
     /// Returns the `wanted` shards of a stripe, reconstructed from any k shards. `sources` are

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeMap;
 
+use admission::DOWNLOAD_PIECE_LEN;
 use auth::Action;
 use bytes::{Buf, Bytes, BytesMut};
 use flate2::{Crc, Decompress, FlushDecompress};
@@ -16,6 +17,7 @@ use store::StoredVersion;
 use types::{BucketId, BucketName, ByteRange, Etag, ObjectKey, RecordHeader};
 
 use super::zip_format::{self, LOCAL_HEADER_LEN, TAIL_LEN, ZipMember};
+use crate::download;
 use crate::error::map_store_error;
 use crate::events::publish_read;
 use crate::handler::S3Handler;
@@ -28,7 +30,9 @@ use crate::sse::{self, SseMode};
 /// Maximum size of a central directory, in bytes. Enough for about a million files.
 const DIRECTORY_LEN_MAX: u64 = 100 << 20;
 /// Size of the pieces in which a file is decompressed.
-const PIECE_LEN: usize = 128 << 10;
+const PIECE_LEN: usize = 64 << 10;
+/// The memory of a download that decompresses, in bytes: the decoder's state and one piece.
+const INFLATE_MEMORY: usize = (48 << 10) + PIECE_LEN;
 /// The supported compression methods.
 const STORED: u64 = 0;
 const DEFLATED: u64 = 8;
@@ -81,6 +85,13 @@ impl<'a> ZipObject<'a> {
 
     /// Streams a range that the archive's own records specify.
     async fn stream(&self, range: ByteRange) -> Result<ObjectBytes, S3Error> {
+        let found = self.find_again(range).await?;
+        let key = self.sse_mode.as_ref().map(SseMode::data_key);
+        Ok(sse::plaintext_stream(found.into(), range, key))
+    }
+
+    /// Looks up the archive in order to read `range`.
+    async fn find_again(&self, range: ByteRange) -> Result<StoredVersion, S3Error> {
         if range.end > self.header.size {
             return Err(invalid_archive());
         }
@@ -95,7 +106,7 @@ impl<'a> ZipObject<'a> {
             let message = "The archive was replaced during the request. Please try again.";
             return Err(S3Error::new(ErrorCode::ServiceUnavailable, message));
         };
-        Ok(sse::plaintext_stream(found, range, self.sse_mode.as_ref()))
+        Ok(found)
     }
 
     async fn read(&self, range: ByteRange) -> Result<Vec<u8>, S3Error> {
@@ -239,8 +250,13 @@ pub(crate) async fn get(
         data.end = data.start + range.end;
         data.start += range.start;
     }
+    let found = archive.find_again(data).await?;
+    let client = &req.body_state.admission;
+    if member.method == DEFLATED && range.len() > DOWNLOAD_PIECE_LEN as u64 {
+        client.begin_download(INFLATE_MEMORY + found.memory_len())?;
+    }
     let mut reader = MemberReader {
-        source: archive.stream(data).await?,
+        source: download::start(client, found, data, archive.sse_mode.as_ref())?,
         input: Bytes::new(),
         inflater: (member.method == DEFLATED).then(|| Decompress::new(false)),
         position,

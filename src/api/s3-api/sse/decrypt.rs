@@ -26,11 +26,6 @@ struct DecryptingReader {
 }
 
 /// Returns the plaintext of a range as a stream.
-pub(crate) fn decrypt_range(found: StoredVersion, range: ByteRange, key: &DataKey) -> ObjectBytes {
-    decrypt_shared(Arc::new(found), range, key)
-}
-
-/// Like [`decrypt_range`], for a version of which several ranges are read.
 pub(super) fn decrypt_shared(
     found: Arc<StoredVersion>,
     range: ByteRange,

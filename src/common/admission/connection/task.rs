@@ -4,7 +4,7 @@ use std::future::poll_fn;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use s3_types::S3Error;
@@ -119,10 +119,17 @@ impl Connection {
     /// Runs the periodic checks. Returns `Ready` if a revocation requires closing the connection.
     ///
     /// It polls the timer only during a request, so that an idle connection does not wake up.
-    fn poll_checks(&self, checks: &mut Interval, context: &mut Context<'_>) -> Poll<()> {
+    /// Nor do thousands of slow downloads: each wakes for its next piece, or to check for a stall.
+    fn poll_checks(&self, checks: &mut Interval, context: &Context<'_>) -> Poll<()> {
         let request = &mut self.state.lock().request;
+        let waker = if request.is_unbuffered() {
+            Waker::noop()
+        } else {
+            context.waker()
+        };
+        let mut context = Context::from_waker(waker);
         while (request.credential.is_some() || request.window.is_some())
-            && checks.poll_tick(context).is_ready()
+            && checks.poll_tick(&mut context).is_ready()
         {
             request
                 .window

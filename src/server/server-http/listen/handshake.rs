@@ -17,6 +17,7 @@ use tokio_rustls::server::TlsStream;
 use tokio_rustls::{LazyConfigAcceptor, StartHandshake, TlsAcceptor};
 
 use super::HEADER_LEN_MAX;
+use super::socket::BufferedSocket;
 
 /// The response to plain HTTP on a TLS port.
 pub(super) const WRONG_SCHEME: &[u8] = b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\n\
@@ -27,9 +28,6 @@ const NO_TLS: &[u8] = b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/plain\r\n
     Content-Length: 43\r\nConnection: close\r\n\r\nThis port speaks plain HTTP, and not HTTPS.";
 /// Timeout for a ClientHello on a plain HTTP port, where only nodes are expected to send one.
 const CLIENT_HELLO_TIMEOUT: Duration = Duration::from_secs(2);
-/// Bytes read from an HTTPS client per system call. Without a buffer, rustls reads 4 KiB at a time.
-/// Unused buffer pages are not resident.
-const CLIENT_READ_BUFFER_LEN: usize = 64 << 10;
 /// The first byte of a TLS handshake (RFC 8446, section 5.1).
 const HANDSHAKE: u8 = 22;
 
@@ -65,7 +63,7 @@ pub(super) enum ConnectionKind {
     /// A plain HTTP client.
     Http(TcpStream),
     /// An HTTPS client.
-    Https(Box<TlsStream<BufReader<TcpStream>>>),
+    Https(Box<TlsStream<BufferedSocket>>),
     /// Another node, authenticated by its certificate.
     Node(ConnectionFuture),
     /// A peer without a certificate, such as a joining node or an operator command, that has yet to
@@ -129,7 +127,7 @@ pub(super) async fn negotiate(
             let Some(tls) = tls else {
                 return close_with(hello.io, NO_TLS).await;
             };
-            let socket = BufReader::with_capacity(CLIENT_READ_BUFFER_LEN, hello.io);
+            let socket = BufferedSocket::new(hello.io);
             let hello = StartHandshake::from_parts(hello.accepted, socket);
             let stream = hello.into_stream(Arc::clone(tls.config())).await?;
             Ok(ConnectionKind::Https(Box::new(stream)))

@@ -4,7 +4,7 @@ use std::convert::Infallible;
 use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use futures_util::FutureExt;
@@ -67,10 +67,7 @@ pub(super) async fn respond<S: Service>(
     response.extensions_mut().extend(header_spellings.clone());
     let is_large = response.body().size_hint().lower() > BUFFER_LEN_MAX as u64;
     guard.activity.begin_response(is_large);
-    Ok(response.map(|body| GuardedBody {
-        body,
-        _guard: guard,
-    }))
+    Ok(response.map(|body| GuardedBody { body, guard }))
 }
 
 /// Returns whether the request has the single `Host` header that HTTP/1.1 requires (RFC 9112,
@@ -102,7 +99,7 @@ fn error_response(
 /// A body that keeps its request in flight until it is sent or dropped.
 pub(super) struct GuardedBody {
     body: UnsyncBoxBody<Bytes, BodyError>,
-    _guard: InFlightGuard,
+    guard: InFlightGuard,
 }
 
 impl Body for GuardedBody {
@@ -113,7 +110,13 @@ impl Body for GuardedBody {
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
-        Pin::new(&mut self.body).poll_frame(cx)
+        ready!(self.guard.activity.poll_write_room(cx));
+        let frame = ready!(Pin::new(&mut self.body).poll_frame(cx));
+        if let Some(Ok(frame)) = &frame {
+            let len = frame.data_ref().map_or(0, Bytes::len);
+            self.guard.activity.record_buffered(len);
+        }
+        Poll::Ready(frame)
     }
 
     fn is_end_stream(&self) -> bool {

@@ -5,15 +5,17 @@ use std::io;
 use std::mem::MaybeUninit;
 use std::pin::Pin;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU8, AtomicUsize, Ordering};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use admission::{Connection, SlowClientDetector};
+use admission::{Buffering, Connection, SlowClientDetector};
+use futures_util::task::AtomicWaker;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::time::{Instant, Sleep, sleep, sleep_until};
 
 use crate::counters::Metrics;
+use crate::listen::socket::ClientStream;
 
 /// The timeouts of one connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -35,6 +37,9 @@ const LINGER: Duration = Duration::from_secs(10);
 /// How often a stalled write is checked against the timeouts.
 const STALL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// The bytes that an unbuffered download may have in the write buffer and still add a piece.
+const UNFLUSHED_LEN_MAX: usize = 8 << 10;
+
 /// What a connection is doing; shared by its stream and its requests.
 #[derive(Debug)]
 pub(crate) struct Activity {
@@ -43,6 +48,9 @@ pub(crate) struct Activity {
     shutting_down: AtomicBool,
     /// Whether the response is large. Those may stall for longer, as when a user pauses a video.
     large_response: AtomicBool,
+    /// The bytes of response bodies that have been buffered since the last flush.
+    unflushed: AtomicUsize,
+    flushed: AtomicWaker,
 }
 
 const IDLE: u8 = 0;
@@ -56,6 +64,8 @@ impl Activity {
             phase: AtomicU8::new(IDLE),
             shutting_down: AtomicBool::new(false),
             large_response: AtomicBool::new(false),
+            unflushed: AtomicUsize::new(0),
+            flushed: AtomicWaker::new(),
         }
     }
 
@@ -79,7 +89,33 @@ impl Activity {
     /// Records whether the response that starts now is large.
     pub(crate) fn begin_response(&self, is_large: bool) {
         self.connection.begin_response();
+        let is_large = is_large || self.connection.is_download();
         self.large_response.store(is_large, Ordering::Relaxed);
+    }
+
+    /// Makes an unbuffered download wait until its last piece has been written. hyper would
+    /// otherwise fill its write buffer.
+    pub(crate) fn poll_write_room(&self, cx: &Context<'_>) -> Poll<()> {
+        if self.unflushed.load(Ordering::Relaxed) > UNFLUSHED_LEN_MAX
+            && self.connection.is_unbuffered()
+        {
+            // The flush happens in this task, so it cannot come between the check and this.
+            self.flushed.register(cx.waker());
+            return Poll::Pending;
+        }
+        Poll::Ready(())
+    }
+
+    /// Records that hyper has taken `len` bytes of a response body.
+    pub(crate) fn record_buffered(&self, len: usize) {
+        self.unflushed.fetch_add(len, Ordering::Relaxed);
+    }
+
+    /// Records that all buffered bytes have been written.
+    fn record_flush(&self) {
+        self.connection.release_written();
+        self.unflushed.store(0, Ordering::Relaxed);
+        self.flushed.wake();
     }
 
     /// Returns how long the client may read nothing. A client that does not read a small response
@@ -117,6 +153,8 @@ pub(crate) struct TimeoutStream<S> {
     /// When writes stalled, and the timer for the next check. `None` while the client is reading.
     stalled: Option<(Instant, Pin<Box<Sleep>>)>,
     throughput: SlowClientDetector,
+    /// What the socket is set to.
+    buffering: Buffering,
     /// When a closing connection stops discarding input.
     lingering: Option<Pin<Box<Sleep>>>,
 }
@@ -139,6 +177,7 @@ impl<S> TimeoutStream<S> {
             timer,
             stalled: None,
             throughput: SlowClientDetector::default(),
+            buffering: Buffering::Full,
             lingering: None,
         }
     }
@@ -154,7 +193,9 @@ impl<S> TimeoutStream<S> {
         };
         let len = written.as_ref().copied().unwrap_or(0);
         let waited = self.stalled.take().map(|(since, _)| since.elapsed());
-        self.throughput.record(len, waited.unwrap_or_default());
+        let waited = waited.unwrap_or_default();
+        self.throughput.record(len, waited);
+        self.activity.connection.record_write(len, waited);
         self.metrics.sent.inc_by(len as u64);
         Poll::Ready(written)
     }
@@ -225,12 +266,25 @@ impl<S: AsyncRead + Unpin> AsyncRead for TimeoutStream<S> {
     }
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for TimeoutStream<S> {
+impl<S: ClientStream> TimeoutStream<S> {
+    /// Keeps the kernel from buffering more than the download may. Other responses leave the socket
+    /// as it is, which saves system calls.
+    fn update_unsent_limit(&mut self) {
+        if let Some(buffering) = self.activity.connection.buffering()
+            && std::mem::replace(&mut self.buffering, buffering) != buffering
+        {
+            self.inner.limit_unsent(buffering);
+        }
+    }
+}
+
+impl<S: ClientStream> AsyncWrite for TimeoutStream<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         buf: &[u8],
     ) -> Poll<io::Result<usize>> {
+        self.update_unsent_limit();
         let written = Pin::new(&mut self.inner).poll_write(cx, buf);
         self.poll_write_progress(written, cx)
     }
@@ -240,6 +294,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for TimeoutStream<S> {
         cx: &mut Context<'_>,
         bufs: &[io::IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
+        self.update_unsent_limit();
         let written = Pin::new(&mut self.inner).poll_write_vectored(cx, bufs);
         self.poll_write_progress(written, cx)
     }
@@ -252,7 +307,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for TimeoutStream<S> {
         // hyper flushes only when its own write buffer is empty, but TLS has another one.
         let flushed = Pin::new(&mut self.inner).poll_flush(cx).map_ok(|()| 0);
         ready!(self.poll_write_progress(flushed, cx))?;
-        self.activity.connection.release_written();
+        self.activity.record_flush();
         Poll::Ready(Ok(()))
     }
 
@@ -292,6 +347,8 @@ mod tests {
         idle: Duration::from_secs(75),
         stall: Duration::from_secs(300),
     };
+
+    impl ClientStream for BufWriter<DuplexStream> {}
 
     fn stream_pair() -> (TimeoutStream<DuplexStream>, DuplexStream, Arc<Activity>) {
         let (local, remote) = duplex(64);

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use drive::RecordKey;
-use erasure::{Layout, ShardKey, StripeSpan};
+use erasure::{BLOCK_LEN, Layout, ShardKey, StripeSpan};
 use futures_util::stream::{self, Stream, StreamExt, TryStreamExt};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
@@ -17,6 +17,7 @@ use crate::record::location::KeyLocation;
 use crate::record::metadata::{Extent, ObjectMetadata};
 use crate::set::ErasureSet;
 use crate::set::position::Position;
+use crate::shards::content_check::ContentCheck;
 use crate::shards::offload::poll_on_thread;
 use crate::shards::{ExtentReader, ShardReaders, Verification, inline, map_unproven_loss};
 
@@ -32,6 +33,8 @@ const POOL_BYTES_PER_READ_AHEAD_BODY: u64 = 16 << 20;
 const MAX_OFFLOADED_BODIES: usize = 8;
 /// Ranges below this many bytes would be sent before a dedicated thread had started.
 const MIN_OFFLOAD_LEN: u64 = 4 << 20;
+/// Up to this many bytes that the caller verifies are read without the rest of their frames.
+const MAX_UNFRAMED_LEN: u64 = 256 << 10;
 
 /// An object version whose data can be streamed.
 pub struct StoredVersion {
@@ -51,6 +54,7 @@ pub struct StoredVersion {
     /// Whether the version may be looked up again. False if the caller may hold the key's lock,
     /// because the lookup would deadlock.
     may_look_up: bool,
+    content: ContentCheck,
 }
 
 impl ErasureSet {
@@ -112,6 +116,7 @@ impl StoredVersion {
             frames,
             readers: OnceLock::new(),
             may_look_up: true,
+            content: ContentCheck::default(),
         }
     }
 
@@ -131,6 +136,7 @@ impl StoredVersion {
             frames: vec![None; set.len()],
             readers: OnceLock::new(),
             may_look_up: false,
+            content: ContentCheck::default(),
         }
     }
 
@@ -156,7 +162,7 @@ impl StoredVersion {
         let map_error = map_unproven_loss(&self.set);
         let mut start = 0;
         let mut ranges = Vec::new();
-        for extent in self.metadata.extents.clone() {
+        for extent in &self.metadata.extents {
             let end = start + extent.size;
             let extent_range = ByteRange {
                 start: range.start.clamp(start, end) - start,
@@ -164,7 +170,7 @@ impl StoredVersion {
             };
             start = end;
             if !extent_range.is_empty() {
-                ranges.push((extent, extent_range));
+                ranges.push((extent.clone(), extent_range));
             }
         }
         let in_files = ranges.iter().map(|(extent, _)| extent);
@@ -184,6 +190,45 @@ impl StoredVersion {
             )
         });
         chunks.map_err(map_error)
+    }
+
+    /// Returns whether all data is stored in the records.
+    pub fn is_inline(&self) -> bool {
+        let mut extents = self.metadata.extents.iter();
+        extents.all(|extent| extent.data_location == DataLocation::Inline)
+    }
+
+    /// Returns the approximate bytes that streaming this version holds besides blocks of shard
+    /// files: its list of parts, and inline data with a decoded copy.
+    pub fn memory_len(&self) -> usize {
+        let frames: usize = self.frames.iter().flatten().map(Bytes::len).sum();
+        let decoded = if self.is_inline() {
+            self.header.size
+        } else {
+            0
+        };
+        size_of_val(&self.metadata.extents[..]) + frames + usize::try_from(decoded).unwrap_or(0)
+    }
+
+    /// Returns the offset at which the frame with the byte at `offset` ends. Inline data counts as
+    /// one frame.
+    pub(super) fn frame_end(&self, offset: u64) -> u64 {
+        let mut start = 0;
+        for extent in &self.metadata.extents {
+            let end = start + extent.size;
+            if offset < end && extent.data_location == DataLocation::Inline {
+                return end;
+            }
+            if offset < end {
+                let stripe = (offset - start) / BLOCK_LEN as u64;
+                let block = start + stripe * BLOCK_LEN as u64;
+                let shard_len = Layout::new(extent.geometry, extent.size).shard_len(stripe);
+                let in_block = (offset - block + 1).next_multiple_of(shard_len.max(1) as u64);
+                return end.min(block + in_block.min(BLOCK_LEN as u64));
+            }
+            start = end;
+        }
+        start
     }
 
     /// Returns a byte range if its data arrived inline with the records. The caller must verify it.
@@ -229,8 +274,6 @@ impl StoredVersion {
             verification,
             ..set.extent_reader_with(readers, &self.loc.record_key, self.loc.slot, &extent)
         };
-        let whole =
-            verification == Verification::FrameChecksums && range == ByteRange::full(extent.size);
         let active = ActiveRead::start(&self.set);
         let read_ahead = active.read_ahead();
         let offload = range.len() >= MIN_OFFLOAD_LEN && active.has_spare_core();
@@ -240,28 +283,23 @@ impl StoredVersion {
         }
         let source = Arc::new(ExtentSource {
             version: self,
-            extent: extent.clone(),
+            extent,
             shards: Mutex::new(shards),
+            is_unframed: verification == Verification::ByCaller && range.len() <= MAX_UNFRAMED_LEN,
         });
+        let reader = Arc::clone(&source);
         let blocks = stream::iter(spans)
-            .map(move |span| Arc::clone(&source).read(span))
+            .map(move |span| Arc::clone(&reader).read(span))
             .buffered(read_ahead);
-        let mut check =
-            whole.then(|| (crc_fast::Digest::new(crc_fast::CrcAlgorithm::Crc64Nvme), 0));
-        let chunks = blocks.map(move |block| {
+        let mut offset = range.start;
+        let chunks = blocks.map(move |block| -> Result<Vec<Bytes>, Error> {
             let _active = &active;
             let chunks = block?;
-            if let Some((crc, seen)) = &mut check {
-                for chunk in &chunks {
-                    crc.update(chunk);
-                    *seen += u64::try_from(chunk.len()).unwrap_or(u64::MAX);
-                }
-                // Withhold the last block on a mismatch, so that the client sees a truncated body.
-                if *seen == extent.size && crc.finalize() != extent.crc {
-                    tracing::error!(data_id = %extent.data, "object checksum mismatch although all shard checksums are valid");
-                    return Err(Error::Damaged);
-                }
+            if verification == Verification::FrameChecksums {
+                let content = &source.version.content;
+                content.update(&source.extent, offset, &chunks)?;
             }
+            offset += chunks.iter().map(|chunk| chunk.len() as u64).sum::<u64>();
             Ok(chunks)
         });
         let flat = |block: Result<Vec<Bytes>, Error>| {
@@ -291,6 +329,8 @@ struct ExtentSource {
     version: Arc<StoredVersion>,
     extent: Extent,
     shards: Mutex<ExtentReader>,
+    /// Whether to try reading only the requested bytes.
+    is_unframed: bool,
 }
 
 impl ExtentSource {
@@ -299,6 +339,11 @@ impl ExtentSource {
             let shards = self.shards.lock().clone();
             // A stripe covers the same data in every geometry.
             span.shard_len = shards.layout.shard_len(span.stripe);
+            if self.is_unframed
+                && let Some(chunks) = shards.read_unverified(&span).await
+            {
+                return Ok(chunks);
+            }
             let error = match shards.read(&span).await {
                 Err(error) => error,
                 read => return read,
