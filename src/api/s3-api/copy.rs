@@ -2,6 +2,7 @@
 
 use auth::Action;
 use bytes::Bytes;
+use cluster_state::FormatLevel;
 use futures_util::StreamExt;
 use http::StatusCode;
 use http::header::HeaderName;
@@ -9,9 +10,10 @@ use s3_types::{
     ChecksumAlgorithm, Checksummer, CopyObject, CopySource, Directive, ErrorCode, ObjectChecksum,
     S3Error, UploadPartCopy,
 };
-use store::{ObjectMetadata, PutParams, PutPartParams};
+use store::{ObjectMetadata, PutParams, PutPartParams, Versioning};
 use types::{ByteRange, RecordHeader, VersionId};
 
+use crate::early_response::EarlyResponse;
 use crate::error::{map_store_error, map_write_error};
 use crate::expiration::{expiration_of, with_expiration};
 use crate::handler::{S3Handler, find_upload};
@@ -29,6 +31,7 @@ use crate::quota::WriteCharge;
 use crate::replication_status::{initial_status, with_status};
 use crate::request::S3Request;
 use crate::request::authorization::{VersionTarget, authorize_copied_tags};
+use crate::reserved_version;
 use crate::response::{ObjectBytes, S3Response};
 use crate::sse::{self, EncryptingBody, ObjectRef, SseMode};
 
@@ -114,6 +117,7 @@ fn map_source_error(error: &store::Error, source: &CopySource) -> S3Error {
 /// Adapts the source's data stream to the body of a write.
 struct CopyBody {
     bytes: ObjectBytes,
+    early: EarlyResponse,
     checksummer: Option<Checksummer>,
     /// The metadata of the copy.
     metadata: ObjectMetadata,
@@ -131,6 +135,10 @@ impl store::Body for CopyBody {
         Ok(piece)
     }
 
+    fn reserved_version(&self) -> Option<VersionId> {
+        self.early.begin_commit()
+    }
+
     fn finish(&mut self, _: [u8; 16]) -> Result<ObjectMetadata, S3Error> {
         let mut metadata = std::mem::take(&mut self.metadata);
         if let Some(checksummer) = self.checksummer.take() {
@@ -145,7 +153,12 @@ impl store::Body for CopyBody {
 /// Builds the copy's body, applying the metadata and tagging directives and deciding whether to
 /// recompute the checksum. The lock, the ACL and unknown metadata sections describe the source
 /// version and are not copied.
-fn copy_body(op: &CopyObject, bytes: ObjectBytes, source: ObjectMetadata) -> CopyBody {
+fn copy_body(
+    op: &CopyObject,
+    bytes: ObjectBytes,
+    source: ObjectMetadata,
+    early: EarlyResponse,
+) -> CopyBody {
     let requested = new_metadata(op.new.clone());
     let (headers, user) = match op.metadata {
         Directive::Copy => {
@@ -177,6 +190,7 @@ fn copy_body(op: &CopyObject, bytes: ObjectBytes, source: ObjectMetadata) -> Cop
     };
     CopyBody {
         bytes,
+        early,
         checksummer: recompute.map(Checksummer::new),
         metadata: ObjectMetadata {
             headers,
@@ -229,12 +243,18 @@ pub(crate) async fn object(
     handler: &S3Handler,
     op: &CopyObject,
     req: &S3Request,
+    early: EarlyResponse,
 ) -> Result<S3Response, S3Error> {
     if let Some(request) = req.foreign.as_deref() {
         return foreign::update_metadata(handler, op, req, request).await;
     }
     let bucket = req.bucket(&op.bucket)?;
     check_new_lock(&bucket, op.new.lock, req)?;
+    let versioning = store_versioning(&bucket, &op.key);
+    // A leaseholder of an older release would assign an ID of its own.
+    if versioning == Versioning::Enabled && req.state.format_level >= FormatLevel::V10 {
+        early.offer_version(reserved_version::generate(&req.state.deployment)?);
+    }
     let select_range = |source: &RecordHeader, sse_mode: Option<&SseMode>| {
         full_copy_range(
             op,
@@ -245,7 +265,7 @@ pub(crate) async fn object(
     let source = SourceReader::open(handler, req, &op.source, select_range).await?;
     let _guard = handler.store.start_bucket_write(bucket.id());
     handler.check_bucket_writable(&op.bucket, bucket.id())?;
-    let mut body = copy_body(op, source.bytes, source.metadata);
+    let mut body = copy_body(op, source.bytes, source.metadata, early.clone());
     body.metadata.is_public = req.sets_public_acl;
     if op.tagging == Directive::Copy && !body.metadata.tags.is_empty() {
         Box::pin(authorize_copied_tags(handler, req, op, &body.metadata.tags)).await?;
@@ -254,6 +274,11 @@ pub(crate) async fn object(
     let tags = body.metadata.tags.clone();
     let mut sse_mode =
         sse::for_new_object(handler, &bucket, &op.key, req, &mut body.metadata).await?;
+    early.set_headers(copy_response(
+        String::new(),
+        source.version,
+        sse_mode.as_ref(),
+    ));
     let plain_size = source.range.len();
     let charge = estimate_charge(&op.key, plain_size, &body.metadata);
     let mut body = EncryptingBody::new(
@@ -266,7 +291,7 @@ pub(crate) async fn object(
         false,
     )?;
     let put = PutParams {
-        versioning: store_versioning(&bucket, &op.key),
+        versioning,
         preconditions: preconditions(handler, object_ref, &op.conditions)?,
         size: body.size(),
         class: op.new.storage_class,
@@ -291,7 +316,7 @@ pub(crate) async fn object(
     let checksum = written.checksums.iter().find_map(from_stored_checksum);
     let etag = sse::decrypt_etag(handler, bucket.id(), op.key.as_str(), written.etag);
     let document = s3_types::copy_object_result(etag, modified, checksum.as_ref());
-    let response = sse::add_headers(copy_response(document, source.version), sse_mode);
+    let response = copy_response(document, source.version, sse_mode);
     let expiration = expiration_of(handler, &bucket, &op.key, plain_size, &tags, modified);
     let status = initial_status(req, &bucket, &op.key, &tags);
     let response = with_status(with_expiration(response, expiration), status);
@@ -316,6 +341,7 @@ pub(crate) async fn part(
     handler: &S3Handler,
     op: &UploadPartCopy,
     req: &S3Request,
+    early: EarlyResponse,
 ) -> Result<S3Response, S3Error> {
     let bucket_state = req.bucket(&op.bucket)?;
     let bucket = bucket_state.id();
@@ -327,8 +353,14 @@ pub(crate) async fn part(
     let source = SourceReader::open(handler, req, &op.source, select_range).await?;
     let object_ref = ObjectRef::new(bucket, &op.key);
     let mut sse_mode = upload_sse(handler, object_ref, req, &upload).await?;
+    early.set_headers(copy_response(
+        String::new(),
+        source.version,
+        sse_mode.as_ref(),
+    ));
     let body = CopyBody {
         bytes: source.bytes,
+        early,
         checksummer: Some(Checksummer::new(part_algorithm(&upload))),
         metadata: ObjectMetadata::default(),
     };
@@ -363,15 +395,16 @@ pub(crate) async fn part(
     sse::decrypt_part_digests(handler, object_ref, sse_mode, [&mut part.extent])?;
     let checksum = checksum_spec(&upload).and_then(|_| part_checksum(&part));
     let document = s3_types::copy_part_result(part.etag(), part.modified, checksum.as_ref());
-    Ok(sse::add_headers(
-        copy_response(document, source.version),
-        sse_mode,
-    ))
+    Ok(copy_response(document, source.version, sse_mode))
 }
 
 /// Builds the response, with the source's version ID if it has one.
-fn copy_response(document: String, version: Option<VersionId>) -> S3Response {
-    let response = S3Response::xml(StatusCode::OK, document);
+fn copy_response(
+    document: String,
+    version: Option<VersionId>,
+    sse_mode: Option<&SseMode>,
+) -> S3Response {
+    let response = sse::add_headers(S3Response::xml(StatusCode::OK, document), sse_mode);
     match version {
         Some(version) => response.with_header(SOURCE_VERSION_ID, &version.to_string()),
         None => response,

@@ -172,7 +172,7 @@ pub(crate) async fn versions(
         object: entry.as_listed(handler, request.keys.bucket),
         version: entry.header.version,
         is_latest: entry.is_latest,
-        is_imported: entry.header.foreign.is_some() && !entry.header.is_replica(),
+        is_imported: crate::reserved_version::is_imported(&entry.header, &req.state.deployment),
     });
     let page = Page {
         entries: &versions.collect::<Vec<_>>(),

@@ -628,7 +628,7 @@ fn add_object_headers(
     response = lock::add_headers(response, req, target, &plan.found);
     response = with_expiration(response, plan.expiration.clone());
     response = with_status(response, plan.replication);
-    if header.foreign.is_some() && !header.is_replica() {
+    if crate::reserved_version::is_imported(header, &req.state.deployment) {
         response = response.with_header_str("x-sarsen-origin", "import");
     }
     if !metadata.tags.is_empty() {

@@ -10,6 +10,7 @@ use futures_util::stream::BoxStream;
 use http::header::{CONTENT_LENGTH, CONTENT_TYPE, HeaderName};
 use http::{HeaderValue, Response, StatusCode};
 use http_body::{Body, Frame, SizeHint};
+use iam::OutcomeInBody;
 use s3_types::S3Error;
 use tracing::Span;
 
@@ -128,6 +129,12 @@ impl S3Response {
         stream: BoxStream<'static, Result<Bytes, BodyError>>,
     ) -> Self {
         *self.inner.body_mut() = ResponseBody::Unsized(stream);
+        self
+    }
+
+    /// Marks the status as provisional: the operation has succeeded only if the body is complete.
+    pub(crate) fn with_outcome_in_body(mut self) -> Self {
+        self.inner.extensions_mut().insert(OutcomeInBody);
         self
     }
 

@@ -285,7 +285,10 @@ impl S3Handler {
             Op::DeleteObject(op) => object::delete(self, &op, &req).await,
             Op::CopyObject(op) => {
                 let handler = Arc::clone(self);
-                with_keep_alive(async move { copy::object(&handler, &op, &req).await }).await
+                with_keep_alive(
+                    |early| async move { copy::object(&handler, &op, &req, early).await },
+                )
+                .await
             }
             Op::GetObjectAttributes(op) => attributes::get(self, &op, &req).await,
             Op::GetObjectTagging(op) => tagging::get(self, &op, &req).await,
@@ -305,7 +308,8 @@ impl S3Handler {
             Op::ListMultipartUploads(op) => multipart::list_uploads(self, &op, &req).await,
             Op::UploadPartCopy(op) => {
                 let handler = Arc::clone(self);
-                with_keep_alive(async move { copy::part(&handler, &op, &req).await }).await
+                with_keep_alive(|early| async move { copy::part(&handler, &op, &req, early).await })
+                    .await
             }
             Op::AbortMultipartUpload(op) => {
                 self.run_detached(req, |handler, req| async move {

@@ -172,6 +172,11 @@ impl BucketRequest {
         self.0.has_response.store(true, Relaxed);
         let index = TTFB_SECONDS.partition_point(|bound| *bound < first_byte.as_secs_f64());
         self.add(|counters| &counters.responses[index], 1);
+        self.record_status(status);
+    }
+
+    /// Counts an error status, which may also be that of a response that started as successful.
+    pub fn record_status(&self, status: u16) {
         match status {
             400..500 => self.add(|counters| &counters.client_errors, 1),
             500.. => self.add(|counters| &counters.server_errors, 1),
@@ -179,9 +184,9 @@ impl BucketRequest {
         }
     }
 
-    /// Records a server error that interrupted a response already counted as successful.
-    pub fn record_aborted_response(&self) {
-        self.add(|counters| &counters.server_errors, 1);
+    /// Sets whether the request counts as canceled if it ends now, although its response has begun.
+    pub fn set_running(&self, is_running: bool) {
+        self.0.has_response.store(!is_running, Relaxed);
     }
 }
 

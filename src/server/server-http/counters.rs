@@ -130,16 +130,16 @@ impl Metrics {
         if status == 501 {
             self.not_implemented.fetch_add(1, Ordering::Relaxed);
         }
+        self.record_status(api, status);
+    }
+
+    /// Counts an error status, which may also be that of a response that started as successful.
+    pub fn record_status(&self, api: &'static str, status: u16) {
         match status {
             400..500 => self.client_errors.with_label_values(&[api]).inc(),
             500.. => self.server_errors.with_label_values(&[api]).inc(),
             _ => {}
         }
-    }
-
-    /// Records a server error that interrupted a response already counted as successful.
-    pub fn record_aborted_response(&self, api: &'static str) {
-        self.server_errors.with_label_values(&[api]).inc();
     }
 }
 

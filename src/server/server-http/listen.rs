@@ -32,6 +32,7 @@ use iam::{ClientCertificate, IncomingBody};
 use parking_lot::Mutex;
 use request::{InFlightGuard, respond};
 use rustix::io::Errno;
+use s3_types::{ErrorCode, S3Error};
 use server_config::{Address, Limits};
 use server_host::panics::contain;
 use server_host::{descriptors_max, memory_max};
@@ -72,6 +73,12 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(300);
 
 /// The error type of response bodies.
 pub type BodyError = Box<dyn StdError + Send + Sync>;
+
+/// Returns the S3 error that the response would have had if it had not started before `error`.
+pub fn abort_code(error: &BodyError) -> ErrorCode {
+    let error = error.downcast_ref::<S3Error>();
+    error.map_or(ErrorCode::InternalError, |error| error.code)
+}
 
 /// The client of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -10,13 +10,13 @@ use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use http::{Request, Response};
 use http_body::{Body, Frame, SizeHint};
-use iam::IncomingBody;
+use iam::{IncomingBody, OutcomeInBody};
 use s3_api::{ResponseBody, S3Handler, S3HandlerConfig};
 use s3_types::Domains;
 use server_config::{Config, Limits};
 use server_http::client_load::ClientLoadGuard;
 use server_http::counters::Metrics;
-use server_http::listen::{Caller, Service, to_client_connection};
+use server_http::listen::{Caller, Service, abort_code, to_client_connection};
 use server_telemetry::router::operation;
 use tokio::sync::{mpsc, watch};
 
@@ -107,6 +107,7 @@ impl Service for S3Service {
         let connection = request.extensions().get::<Arc<Connection>>().cloned();
         let response = self.handler.call(request, caller).await;
         tracker.record_response(response.status().as_u16(), started.elapsed());
+        tracker.set_running(response.extensions().get::<OutcomeInBody>().is_some());
         let operation = operation(response.extensions());
         // An open event stream must not slow down maintenance.
         let is_listening = operation.is_some_and(|name| name.starts_with("Listen"));
@@ -166,11 +167,13 @@ impl Body for TrackedBody {
     ) -> Poll<Option<Result<Frame<Bytes>, Self::Error>>> {
         if self.unsent.is_empty() {
             let polled = ready!(Pin::new(&mut self.body).poll_frame(context));
-            if let (Some(Err(_)), Some(operation)) = (&polled, self.operation) {
-                self.metrics.record_aborted_response(operation);
-                self.tracker.record_aborted_response();
+            if let (Some(Err(error)), Some(operation)) = (&polled, self.operation) {
+                let status = abort_code(error).status().as_u16();
+                self.metrics.record_status(operation, status);
+                self.tracker.record_status(status);
             }
             let Some(Ok(frame)) = polled else {
+                self.tracker.set_running(false);
                 return Poll::Ready(polled);
             };
             // S3 responses have no trailers.

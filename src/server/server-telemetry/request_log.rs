@@ -17,8 +17,9 @@ use http_body::{Body, Frame, SizeHint};
 use iam::IncomingBody;
 pub use record::RequestRecord;
 use server_config::TrustedProxies;
-use server_http::listen::{Caller, Service};
+use server_http::listen::{BodyError, Caller, Service, abort_code};
 use server_http::proxies::resolve_caller;
+use tokio::time::timeout;
 
 use crate::broadcast::Broadcaster;
 use crate::delivery::Outbox;
@@ -104,27 +105,34 @@ impl<S: Service<Body: Unpin>> Service for RequestLogger<S> {
     }
 }
 
-/// A response body that counts its bytes if the request is being recorded.
+/// A response body that counts its bytes and notes its outcome, if the request is being recorded.
 pub struct RecordedBody<B> {
     body: B,
     pending: Option<PendingRecord>,
 }
 
-impl<B: Body<Data = Bytes> + Unpin> Body for RecordedBody<B> {
+impl<B: Body<Data = Bytes, Error: Into<BodyError>> + Unpin> Body for RecordedBody<B> {
     type Data = Bytes;
-    type Error = B::Error;
+    type Error = BodyError;
 
     fn poll_frame(
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, B::Error>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let polled = Pin::new(&mut self.body).poll_frame(context);
+        let polled = polled.map_err(Into::<BodyError>::into);
         let record = self
             .pending
             .as_mut()
             .and_then(|pending| pending.record.as_mut());
-        if let (Some(record), Poll::Ready(Some(Ok(frame)))) = (record, &polled) {
-            record.bytes_sent += frame.data_ref().map_or(0, Bytes::len) as u64;
+        if let (Some(record), Poll::Ready(frame)) = (record, &polled) {
+            match frame {
+                Some(Ok(frame)) => {
+                    record.bytes_sent += frame.data_ref().map_or(0, Bytes::len) as u64;
+                }
+                Some(Err(error)) => record.set_failure(abort_code(error)),
+                None => record.is_running = false,
+            }
         }
         polled
     }

@@ -50,7 +50,7 @@ pub use key_owner::LDAP_PROVIDER;
 pub use request::{REQUEST_ID, current_request_id, new_request_id, request_span, span_request_id};
 pub use request_context::{ClientConnection, RequestContext, base_conditions};
 pub use request_info::{
-    ClientCertificate, ExternalLogin, RequestInfo, RequestInfoCell, RequestObjects,
+    ClientCertificate, ExternalLogin, OutcomeInBody, RequestInfo, RequestInfoCell, RequestObjects,
     RequestedChanges, claimed_key, run_to_completion,
 };
 pub use session_registry::SessionRegistry;

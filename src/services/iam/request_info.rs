@@ -43,6 +43,11 @@ pub struct RequestInfo {
     pub failed_login: Option<String>,
 }
 
+/// Marks a response whose operation is still running. It has succeeded only if the body is complete,
+/// and otherwise failed with the [`S3Error`] that ends the body.
+#[derive(Debug, Clone, Copy)]
+pub struct OutcomeInBody;
+
 impl RequestInfo {
     /// Records a failed login under `name` if the error rejects a credential.
     pub fn record_auth_failure(&mut self, error: &S3Error, name: &str) {

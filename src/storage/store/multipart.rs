@@ -521,6 +521,7 @@ impl<'a> SetUploads<'a> {
             now: params.now,
             metadata: &metadata,
             context: params.context.as_ref(),
+            reserved_version: None,
         };
         let content = StagedData {
             data_location: DataLocation::Parts,

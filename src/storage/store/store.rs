@@ -327,6 +327,7 @@ impl Store {
             now: body.finished_at().unwrap_or(put.now),
             metadata: &metadata,
             context: put.context.as_ref(),
+            reserved_version: body.reserved_version(),
         };
         if let Some(_permit) = self.try_local_write(&set, loc.slot) {
             let result = set.commit_version(&loc, &change, &content).await;

@@ -194,6 +194,10 @@ impl<B: Body<Error = S3Error>> Body for EncryptingBody<'_, B> {
         self.handler.etag_cipher.encrypt(scope, Etag::Md5(md5))
     }
 
+    fn reserved_version(&self) -> Option<types::VersionId> {
+        self.body.reserved_version()
+    }
+
     fn finished_at(&self) -> Option<Timestamp> {
         self.finished_at
     }

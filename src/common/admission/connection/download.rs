@@ -111,11 +111,13 @@ impl Connection {
     /// Returns how much the current request may buffer, if it is a download.
     pub fn buffering(&self) -> Option<Buffering> {
         let state = self.state.lock();
-        Some(match (state.request.download?.is_buffered, state.pace.is_fast) {
-            (false, _) => Buffering::Piece,
-            (true, false) => Buffering::Probing,
-            (true, true) => Buffering::Full,
-        })
+        Some(
+            match (state.request.download?.is_buffered, state.pace.is_fast) {
+                (false, _) => Buffering::Piece,
+                (true, false) => Buffering::Probing,
+                (true, true) => Buffering::Full,
+            },
+        )
     }
 
     /// Records a write of `len` bytes for which the server had to wait for `waited`.

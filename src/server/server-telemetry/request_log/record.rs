@@ -7,8 +7,8 @@ use admin_api::TraceKind;
 use admin_types::diagnostics::{HttpTrace, TraceEntry, TracedRequest, TracedResponse, TracedStats};
 use http::header::{CONTENT_LENGTH, HOST, HeaderName, USER_AGENT};
 use http::{HeaderMap, Method, Request, Response, StatusCode, Uri, Version};
-use iam::{RequestInfo, RequestInfoCell, claimed_key};
-use s3_types::{Domains, decode_path, iso8601};
+use iam::{OutcomeInBody, RequestInfo, RequestInfoCell, claimed_key};
+use s3_types::{Domains, ErrorCode, decode_path, iso8601};
 use serde_json::{Value, json};
 use server_host::clock_ms;
 use server_http::listen::Caller;
@@ -17,8 +17,10 @@ use types::Timestamp;
 use super::redact;
 use crate::node_context::NodeContext;
 
-/// The conventional status for a client that disconnected before the response.
-const CLIENT_CLOSED_REQUEST: u16 = 499;
+/// Returns the conventional status for a client that disconnected before the response.
+fn client_closed_request() -> StatusCode {
+    StatusCode::from_u16(499).unwrap_or(StatusCode::REQUEST_TIMEOUT)
+}
 
 /// One request and its response. It contains secrets, so it is exposed only through methods that
 /// redact them.
@@ -37,6 +39,8 @@ pub struct RequestRecord {
     outcome: RequestInfo,
     partial_outcome: RequestInfoCell,
     pub(super) bytes_sent: u64,
+    /// Whether the response has started, but its operation has not finished.
+    pub(super) is_running: bool,
 }
 
 impl RequestRecord {
@@ -52,7 +56,6 @@ impl RequestRecord {
     pub(super) fn begin<B>(request: &mut Request<B>, caller: Caller) -> Self {
         let partial_outcome = RequestInfoCell::default();
         request.extensions_mut().insert(partial_outcome.clone());
-        let closed = StatusCode::from_u16(CLIENT_CLOSED_REQUEST);
         Self {
             method: request.method().clone(),
             uri: request.uri().clone(),
@@ -63,11 +66,12 @@ impl RequestRecord {
             started: Instant::now(),
             first_byte: Duration::ZERO,
             duration: Duration::ZERO,
-            status: closed.unwrap_or(StatusCode::REQUEST_TIMEOUT),
+            status: client_closed_request(),
             response_headers: HeaderMap::new(),
             outcome: RequestInfo::default(),
             partial_outcome,
             bytes_sent: 0,
+            is_running: false,
         }
     }
 
@@ -77,6 +81,15 @@ impl RequestRecord {
         self.status = response.status();
         self.response_headers = response.headers().clone();
         self.outcome = response.extensions().get().cloned().unwrap_or_default();
+        self.is_running = response.extensions().get::<OutcomeInBody>().is_some();
+    }
+
+    /// Records the error that aborted the response.
+    pub(super) fn set_failure(&mut self, code: ErrorCode) {
+        self.is_running = false;
+        self.status = code.status();
+        self.outcome.error_code = Some(code.as_str());
+        self.response_headers.remove("x-amz-version-id");
     }
 
     /// Completes the record when the response ends or the client disconnects.
@@ -87,6 +100,9 @@ impl RequestRecord {
             Some(_) => self.outcome.objects = partial_outcome.objects,
             None if partial_outcome.ctx.is_some() => self.outcome = partial_outcome,
             None => {}
+        }
+        if self.is_running {
+            self.status = client_closed_request();
         }
         if panicking() {
             self.status = StatusCode::INTERNAL_SERVER_ERROR;

@@ -95,6 +95,7 @@ impl CopiedParts {
             now: header.modified,
             metadata: &part_metadata(&extent),
             context: None,
+            reserved_version: None,
         };
         let _unstage = UnstageGuard::for_staged(set, &content, change.metadata);
         // Fail while the files can still be unstaged, if the lease has ended.

@@ -6,8 +6,8 @@ use std::sync::Arc;
 use drive::VersionSelector;
 use quorum::{History, ProtocolRule, is_rule_disabled};
 use types::{
-    ChangeTimes, Epoch, Foreign, NanoTimestamp, RecordHeader, Retention, RetentionMode,
-    SequenceNumber, Timestamp, VersionId,
+    ChangeTimes, Epoch, Foreign, ForeignOrigin, NanoTimestamp, RecordHeader, Retention,
+    RetentionMode, SequenceNumber, Timestamp, VersionId,
 };
 
 use crate::commit::recovery::{WaitFor, recover_key_presuming};
@@ -83,6 +83,39 @@ pub(crate) fn place_version(
     Ok(())
 }
 
+/// Like [`place_version`], for a local write whose ID was chosen in advance. Only a foreign version
+/// can have such an ID, so it is stored as one that outranks all others.
+pub(crate) fn place_reserved_version(
+    header: &mut RecordHeader,
+    id: VersionId,
+    history: Option<&History>,
+) -> Result<(), Error> {
+    place_version(header, &Preconditions::Unconditional, history)?;
+    let foreign = Preconditions::Foreign(as_foreign(id, header.modified));
+    place_version(header, &foreign, history).map_err(map_repeat)
+}
+
+fn as_foreign(id: VersionId, modified: Timestamp) -> ForeignVersion {
+    ForeignVersion {
+        id,
+        origin: ForeignOrigin::Import,
+        modified: modified.into(),
+        etag: None,
+        replaces_later: false,
+    }
+}
+
+/// Maps the error for an existing version with a reserved ID. An interrupted attempt of the same
+/// write has created it, so the write must not appear to have been rejected.
+fn map_repeat(error: Error) -> Error {
+    match error {
+        Error::PreconditionFailed | Error::VersionConflict => {
+            Error::Unavailable(Cause::FencedDuringCommit)
+        }
+        error => error,
+    }
+}
+
 fn check_repeat(foreign: &ForeignVersion, existing: &RecordHeader) -> Result<(), Error> {
     if is_rule_disabled(ProtocolRule::ImportOnce) {
         Ok(())
@@ -110,6 +143,20 @@ fn keep_highest<T: Clone, R: Ord>(
 }
 
 impl ErasureSet {
+    /// Fails unless a version with a reserved ID may be created under `lease`.
+    pub(crate) async fn check_unused(
+        self: &Arc<Self>,
+        loc: &KeyLocation,
+        guard: &KeyGuard,
+        lease: Lease,
+        id: VersionId,
+        now: Timestamp,
+    ) -> Result<(), Error> {
+        let foreign = as_foreign(id, now);
+        let checked = self.check_importable(loc, guard, lease, &foreign).await;
+        checked.map_err(map_repeat)
+    }
+
     /// Fails unless a foreign version may be created under `lease`.
     ///
     /// # Errors

@@ -11,7 +11,7 @@ use types::{DataId, DataLocation, RecordHeader, RecordKind, SequenceNumber, Vers
 use crate::commit::CommitPayload;
 use crate::commit::enqueue::{ChangeSource, EntrySource};
 use crate::error::Error;
-use crate::object::foreign::place_version;
+use crate::object::foreign::{place_reserved_version, place_version};
 use crate::protocol::preconditions::Preconditions;
 use crate::protocol::queue::{ChangeKind, CurrentVersion};
 use crate::protocol::write::{PutOutput, StagedData, Versioning, WriteParams};
@@ -83,7 +83,10 @@ impl ErasureSet {
             history = (change.versioning != Versioning::Off).then_some(recovered.history);
         }
         let mut header = self.new_header(loc, &change, content.data_location, prev);
-        place_version(&mut header, change.preconditions, history.as_ref())?;
+        match change.reserved_version {
+            Some(id) => place_reserved_version(&mut header, id, history.as_ref())?,
+            None => place_version(&mut header, change.preconditions, history.as_ref())?,
+        }
         let record = Arc::new(Record {
             header,
             files: change.metadata.files().collect(),
@@ -158,6 +161,11 @@ impl ErasureSet {
         if retained.is_some() || !change.metadata.lock.is_empty() {
             // An unversioned write could replace a null version without reading its lock.
             change.versioning = Versioning::Enabled;
+        }
+        if let Some(id) = change.reserved_version {
+            // The client has been told this ID, even if versioning has been suspended since.
+            change.versioning = Versioning::Enabled;
+            Box::pin(self.check_unused(loc, guard, lease, id, change.now)).await?;
         }
         let Preconditions::Foreign(foreign) = change.preconditions else {
             self.check_null_replaceable(loc, guard, lease, change.versioning)

@@ -120,6 +120,7 @@ pub(crate) struct StagedVersion {
     /// The concatenated frames of an inline object.
     frames: Option<Bytes>,
     context: Option<EventContext>,
+    reserved_version: Option<VersionId>,
 }
 
 /// The successful response to a [`ForwardedRequest`].
@@ -204,6 +205,7 @@ impl StagedVersion {
             staged_drives: content.ready,
             frames: content.frames.as_ref().map(EncodedBlock::to_dense),
             context: change.context.cloned(),
+            reserved_version: change.reserved_version,
         })
     }
 
@@ -217,6 +219,7 @@ impl StagedVersion {
             now: self.now,
             metadata: &self.metadata,
             context: self.context.as_ref(),
+            reserved_version: self.reserved_version,
         }
     }
 
@@ -259,7 +262,7 @@ impl StagedVersion {
 
 proto::convert_struct!(StagedVersion => proto::forward::StagedVersion {
     versioning, preconditions, etag, class, now, metadata, data_location, staged_drives, frames,
-    context,
+    context, reserved_version,
 });
 
 #[cfg(test)]

@@ -97,6 +97,8 @@ pub(crate) struct WriteParams<'a> {
     pub(crate) now: Timestamp,
     pub(crate) metadata: &'a ObjectMetadata,
     pub(crate) context: Option<&'a EventContext>,
+    /// See [`Body::reserved_version`](crate::Body::reserved_version).
+    pub(crate) reserved_version: Option<VersionId>,
 }
 
 /// The parameters of a deletion.

@@ -66,6 +66,13 @@ pub trait Body: Send {
         None
     }
 
+    /// Returns the ID that a new version must get instead of its sequence number. It must be random.
+    ///
+    /// This is called once, after the data is staged and before it is committed.
+    fn reserved_version(&self) -> Option<types::VersionId> {
+        None
+    }
+
     /// Validates the body after its last byte and returns the metadata to store. The store fills in
     /// the extents.
     ///

@@ -192,6 +192,7 @@ impl<'a> Multipart<'a> {
             now: put.now,
             metadata: &metadata,
             context: None,
+            reserved_version: None,
         };
         if let Some(_permit) = self.store.try_local_write(&set, loc.slot) {
             let result = SetUploads::new(&set)

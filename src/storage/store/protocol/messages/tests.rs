@@ -138,6 +138,7 @@ fn arb_staged_version() -> impl Strategy<Value = Box<StagedVersion>> {
                 .filter(|drive_index| ready >> drive_index & 1 == 1)
                 .collect(),
             frames: frames.map(Bytes::from),
+            reserved_version: None,
             context: Some(context()),
         })
     })
