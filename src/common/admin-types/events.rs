@@ -41,7 +41,7 @@ pub struct TargetStatus {
     pub backlog: u64,
     /// The age of the oldest of them, in seconds.
     pub oldest_seconds: u64,
-    /// The limit of each owner's backlog on each node.
+    /// The limit of each owner's backlog on each node; 0 while only free space limits it.
     pub queue_limit: u64,
     /// Whether the backlog of any owner is full.
     pub is_full: bool,

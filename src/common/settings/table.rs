@@ -69,7 +69,7 @@ table! {
         /// How many changes a node [queues](../operate/replication.md#when-a-target-is-down) for
         /// one replication target.
         REPLICATION_QUEUE_LIMIT: NonZeroU64 = number!().expecting("a positive number"),
-            default("100000");
+            unset("as many as the drives have room for");
         /// The length of a day in [lifecycle rules](../operate/lifecycle.md), from `1s`. Set it on
         /// all nodes. Startup fails without `SARSEN_DEV=on`.
         LIFECYCLE_DAY: Duration = duration!("1s" to "24h"), default("24h");
@@ -235,11 +235,11 @@ table! {
         CLIENT_KEY: PathBuf = path();
         /// Directory for undelivered records on each node. Nodes must not share it. See [Delivery
         /// guarantees](../monitor/logs-and-audit.md#delivery-guarantees).
-        QUEUE_DIR: PathBuf = path(), unset("audit: `audit-queues`; log: in memory");
+        QUEUE_DIR: PathBuf = path(), unset("`audit-queues`; log: the first 8 MiB in memory");
         /// Maximum number of records per request, one per line.
         BATCH_SIZE: u32 = number!(), default("1");
         /// Maximum number of queued records.
-        QUEUE_SIZE: u32 = number!(), unset("`100000` on disk, `10000` in memory");
+        QUEUE_SIZE: u32 = number!(), unset("as many as the disk has room for");
         /// Maximum number of retries per record; 0 is unlimited.
         MAX_RETRY: u32 = number!(), default("0"), labelled("Maximum retries");
         /// Delay between retries.
@@ -537,7 +537,7 @@ table! {
         /// Not used: the queue is always stored durably on the drives.
         QUEUE_DIR: PathBuf = path(), compatibility_only();
         /// Maximum number of undelivered events per owner; at least 100000 unless `queue_overflow`
-        /// is set.
+        /// is set. 0 is as many as the drives have room for.
         QUEUE_LIMIT: u64 = number!().expecting("a number of events"), default("0");
         /// Optional comment.
         COMMENT: String = text_as("sentence");

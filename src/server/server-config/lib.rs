@@ -113,8 +113,8 @@ pub struct Config {
     pub maintenance: MaintenanceConfig,
     /// The length of a day in lifecycle rules.
     pub lifecycle_day: DayLength,
-    /// How many changes this node queues for one remote target.
-    pub replication_queue_limit: u64,
+    /// How many changes this node queues for one remote target, if that is limited.
+    pub replication_queue_limit: Option<u64>,
     /// Limits on the cluster state, for changes made through this node.
     pub state_limits: cluster_state::Limits,
     /// The external identity providers.
@@ -235,7 +235,9 @@ fn build_config(flags: &Flags, vars: &Variables) -> Result<Config, Error> {
         trust: trust::read(vars)?,
         maintenance: maintenance_config(vars)?,
         lifecycle_day: lifecycle_day(vars, dev)?,
-        replication_queue_limit: vars.get(&general::REPLICATION_QUEUE_LIMIT)?.get(),
+        replication_queue_limit: vars
+            .optional(&general::REPLICATION_QUEUE_LIMIT)?
+            .map(u64::from),
         state_limits: state_limits(vars)?,
         identity: identity::read(vars, certs_dir, &mut warnings)?,
         webhooks: webhooks::read(vars, certs_dir)?,

@@ -12,10 +12,6 @@ use crate::error::Error;
 use crate::identity::trusted_ca_paths;
 use crate::variables::Variables;
 
-/// Default queue sizes in records, for in-memory and on-disk queues.
-const MEMORY_QUEUE_SIZE: usize = 10_000;
-const DISK_QUEUE_SIZE: usize = 100_000;
-
 /// The targets of audit records and logs.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Webhooks {
@@ -42,8 +38,8 @@ pub struct Webhook {
     pub certificate: Option<(PathBuf, PathBuf)>,
     /// Maximum number of records per request; at least 1.
     pub batch_size: usize,
-    /// Maximum number of queued records.
-    pub queue_size: usize,
+    /// Maximum number of queued records. `None` leaves the limit to the free space.
+    pub queue_size: Option<u64>,
     /// The queue directory, if it is not the default.
     pub queue_dir: Option<PathBuf>,
     /// Maximum number of retries per record. `None` is unlimited.
@@ -89,18 +85,14 @@ fn read_target(
     };
     let certificate = vars.pair(&keys::CLIENT_CERT, &keys::CLIENT_KEY)?;
     let queue_dir = vars.optional(&keys::QUEUE_DIR)?;
-    let queue_size = match vars.optional(&keys::QUEUE_SIZE)? {
-        Some(size @ 1..) => size as usize,
-        _ if queue_dir.is_some() || *group == keys::GROUP => DISK_QUEUE_SIZE,
-        _ => MEMORY_QUEUE_SIZE,
-    };
+    let queue_size = vars.optional(&keys::QUEUE_SIZE)?;
     Ok(Some(Webhook {
         name: format!("{}{target}", group.name),
         endpoint,
         token: vars.optional(&keys::AUTH_TOKEN)?.map(Secret::new),
         certificate: certificate.map(|(chain, key)| (chain.value.into(), key.value.into())),
         batch_size: vars.get(&keys::BATCH_SIZE)?.max(1) as usize,
-        queue_size,
+        queue_size: queue_size.filter(|size| *size > 0).map(u64::from),
         queue_dir,
         retries_max: Some(vars.get(&keys::MAX_RETRY)?).filter(|count| *count > 0),
         retry_interval: vars.get(&keys::RETRY_INTERVAL)?,
@@ -143,10 +135,7 @@ mod tests {
         let hooks = hooks.unwrap();
         let names: Vec<&str> = hooks.iter().map(|hook| hook.name.as_str()).collect();
         assert_eq!(names, ["audit_webhook", "audit_webhook_A"]);
-        assert_eq!(
-            (hooks[0].queue_size, hooks[1].queue_size),
-            (DISK_QUEUE_SIZE, 7)
-        );
+        assert_eq!((hooks[0].queue_size, hooks[1].queue_size), (None, Some(7)));
         assert!(hooks[0].queue_dir.is_none() && hooks[1].queue_dir.is_some());
         assert!(hooks[0].token.is_none() && hooks[1].token.is_some());
         assert!(!format!("{hooks:?}").contains("canary"));

@@ -15,6 +15,7 @@ pub mod panics;
 pub mod profile;
 pub mod secret;
 pub mod shutdown;
+pub mod space;
 
 use std::ffi::CStr;
 use std::fs::read_to_string;

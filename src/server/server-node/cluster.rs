@@ -18,6 +18,7 @@ mod bootstrapper;
 mod ca_sync;
 mod context;
 mod data_loss;
+mod event_spool;
 mod forwarding;
 mod growth;
 mod handle;

@@ -27,6 +27,7 @@ pub mod metrics_sampler;
 pub mod node_admin_client;
 pub mod node_facts;
 mod node_faults;
+pub mod queue_space;
 pub mod rate_limits;
 pub mod rebuild;
 pub mod reloadable;

@@ -9,6 +9,7 @@ mod throttle;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
 pub use auth_failures::{AuthFailures, peer_address};
 use bytes::Bytes;
@@ -24,6 +25,9 @@ use tokio::time::timeout;
 use crate::broadcast::Broadcaster;
 use crate::delivery::Outbox;
 use crate::request_log::audit::Audit;
+
+/// How long a request waits for the writer of an audit queue, whose disk may hang.
+const WRITER_WAIT_MAX: Duration = Duration::from_secs(2);
 
 /// Wraps a service and records its requests.
 pub struct RequestLogger<S> {
@@ -96,6 +100,17 @@ impl<S: Service<Body: Unpin>> Service for RequestLogger<S> {
             audit_targets,
             record: Some(RequestRecord::begin(&mut request, caller)),
         });
+        let record = pending.as_ref().and_then(|pending| pending.record.as_ref());
+        let is_audited = record.is_some_and(|record| !record.is_internal());
+        let targets = pending.iter().flat_map(|pending| &pending.audit_targets);
+        let behind = Vec::from_iter(
+            targets
+                .filter(|target| is_audited && target.is_writer_behind())
+                .cloned(),
+        );
+        for target in behind {
+            let _ = Box::pin(timeout(WRITER_WAIT_MAX, target.wait_for_writer())).await;
+        }
         let response = self.inner.call(request, caller).await;
         attempt.finish(response.extensions().get());
         if let Some(record) = pending.as_mut().and_then(|pending| pending.record.as_mut()) {

@@ -10,13 +10,10 @@ use crate::kind::Kind;
 use crate::values::{SettingError, Values};
 use crate::webhook::WebhookSettings;
 
-const DEFAULT_QUEUE_LIMIT: u64 = 100_000;
-
 /// The settings of an enabled target. `Debug` prints no secrets.
 #[derive(Clone, PartialEq, Eq)]
 pub struct TargetConfig {
     kind: Kind,
-    queue_limit: u64,
     endpoint: String,
     pub(crate) settings: Settings,
 }
@@ -65,13 +62,9 @@ impl TargetConfig {
                 return Err(crate::values::invalid(kind.endpoint_key(), problem));
             }
         };
-        let queue_limit = match values.read(&target::QUEUE_LIMIT)? {
-            0 => DEFAULT_QUEUE_LIMIT,
-            limit => limit,
-        };
+        values.read(&target::QUEUE_LIMIT)?;
         Ok(Some(Self {
             kind,
-            queue_limit,
             endpoint,
             settings,
         }))
@@ -80,11 +73,6 @@ impl TargetConfig {
     /// Returns the kind of the target.
     pub fn kind(&self) -> Kind {
         self.kind
-    }
-
-    /// Returns the maximum number of undelivered events.
-    pub fn queue_limit(&self) -> u64 {
-        self.queue_limit
     }
 
     /// Returns `HOST:PORT`, or a comma-separated list of them. It is safe to log.

@@ -79,7 +79,6 @@ fn configuration_shows_no_secrets() {
     let settings = "endpoint=https://u:canary@host/canary?canary;auth_token=canary;queue_limit=0";
     let config = parse(Kind::Webhook, settings).unwrap().unwrap();
     assert_eq!(format!("{config:?}"), "notify_webhook at host:443");
-    assert_eq!(config.queue_limit(), 100_000);
 }
 
 #[test]

@@ -1,14 +1,16 @@
 //! The TLS settings of a target.
 
-use std::fmt::Display;
+use std::fmt::{self, Display};
 use std::fs;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use http_client::{CertVerifier, set_client_certificate};
-use rustls::ClientConfig;
+use rustls::client::ResolvesClientCert;
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
+use rustls::sign::CertifiedKey;
+use rustls::{ClientConfig, SignatureScheme};
 use settings::table::target;
 
 use crate::values::{SettingError, Values, invalid};
@@ -103,14 +105,56 @@ impl TlsSettings {
                 .dangerous()
                 .set_certificate_verifier(Arc::new(verifier));
         }
-        if let Some((certificate, key_file)) = &self.identity {
-            let chain = certificate.read_certificates()?;
-            set_client_certificate(&mut config, chain, &key_file.read()?)
-                .map_err(|error| key_file.error(error))?;
+        if let Some(files) = &self.identity {
+            config.client_auth_cert_resolver = Arc::new(ReloadingIdentity {
+                last_valid: Mutex::new(load_identity(files, config.clone())?),
+                files: files.clone(),
+                base: config.clone(),
+            });
         }
         // Clones share a session cache. A resumed session would skip this target's verification.
         config.resumption = rustls::client::Resumption::default();
         Ok(config)
+    }
+}
+
+/// Reads a client certificate and its private key.
+fn load_identity(
+    (certificate, key_file): &(SettingFile, SettingFile),
+    mut config: ClientConfig,
+) -> Result<Arc<dyn ResolvesClientCert>, SettingError> {
+    let chain = certificate.read_certificates()?;
+    set_client_certificate(&mut config, chain, &key_file.read()?)
+        .map_err(|error| key_file.error(error))?;
+    Ok(config.client_auth_cert_resolver)
+}
+
+/// Reads the client certificate for each handshake, so that a renewed one needs no restart.
+struct ReloadingIdentity {
+    files: (SettingFile, SettingFile),
+    base: ClientConfig,
+    /// Used while the files are unreadable, or only one of them has been replaced.
+    last_valid: Mutex<Arc<dyn ResolvesClientCert>>,
+}
+
+impl fmt::Debug for ReloadingIdentity {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "ReloadingIdentity({})", self.files.0.path.display())
+    }
+}
+
+impl ResolvesClientCert for ReloadingIdentity {
+    fn resolve(&self, issuers: &[&[u8]], schemes: &[SignatureScheme]) -> Option<Arc<CertifiedKey>> {
+        let loaded = load_identity(&self.files, self.base.clone());
+        let mut last_valid = self.last_valid.lock().ok()?;
+        if let Ok(loaded) = loaded {
+            *last_valid = loaded;
+        }
+        last_valid.resolve(issuers, schemes)
+    }
+
+    fn has_certs(&self) -> bool {
+        true
     }
 }
 

@@ -10,7 +10,8 @@
 //! - The backlog of one owner never takes the room of another (decision 0081).
 //! - A target fails a write only with `queue_overflow=reject`, and never a lock change.
 //! - A queued event is discarded only by an administrator, or if its target can never accept it.
-//! - Events of reads and of buckets, and all events for [`Listeners`], are kept only in memory.
+//! - Events of reads and of buckets wait in a [`Spool`] of one node, and those for [`Listeners`] only
+//!   in memory.
 //!
 //! # Examples
 //!
@@ -30,6 +31,7 @@ mod name;
 mod notifier;
 mod record;
 mod settings;
+mod spool;
 
 pub use event::Occurrence;
 pub use listeners::{EventObject, ListenRequest, Listeners, subject_of_line};
@@ -37,4 +39,5 @@ pub use name::TargetName;
 pub use notifier::{Notifier, find_subscriber};
 pub use notify_targets::{Kind, SettingError, Target};
 pub use settings::TargetSettings;
+pub use spool::{Spool, SpoolConsumer, SpoolOpener};
 pub use store::{QueueAction, QueueReport, QueueSelection};

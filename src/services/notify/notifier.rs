@@ -31,17 +31,20 @@ use crate::listeners::Listeners;
 use crate::name::TargetName;
 use crate::record::Renderer;
 use crate::settings::{DEFAULT_LIMIT, TargetSettings};
+use crate::spool::{self, Spool, SpoolOpener};
 
 /// How long a status request waits for connection checks. They continue afterwards.
 const CHECK_WAIT: Duration = Duration::from_secs(2);
 /// How often a target is started again while one of its files cannot be read.
 const START_RETRY_INTERVAL: Duration = Duration::from_secs(5);
 
+/// The client of a target; `None` if it is disabled, or the reason why its settings are invalid.
+type CourierState = Result<Option<Arc<Courier>>, String>;
+
 /// A target in this node's settings.
 struct ConfiguredTarget {
     settings: TargetSettings,
-    /// `None` if the target is disabled, or the reason why its settings are invalid.
-    courier: Result<Option<Arc<Courier>>, String>,
+    courier: CourierState,
     counters: Arc<Counters>,
 }
 
@@ -73,11 +76,18 @@ pub struct Notifier {
     targets: RwLock<BTreeMap<TargetId, ConfiguredTarget>>,
     /// The names of the targets that this process has seen in settings or rules.
     names: RwLock<BTreeMap<TargetId, TargetName>>,
+    open_spool: SpoolOpener,
+    /// The spool of each target that has been configured. It is never closed.
+    spools: Mutex<BTreeMap<TargetId, Arc<dyn Spool>>>,
 }
 
 impl Notifier {
     /// Creates a notifier without targets. `endpoint` is this node's URL.
-    pub fn new(cluster_state: &Arc<ClusterState>, endpoint: String) -> Arc<Self> {
+    pub fn new(
+        cluster_state: &Arc<ClusterState>,
+        endpoint: String,
+        open_spool: SpoolOpener,
+    ) -> Arc<Self> {
         Arc::new(Self {
             cluster_state: Arc::clone(cluster_state),
             renderer: Arc::new(Renderer {
@@ -90,6 +100,8 @@ impl Notifier {
             generation: Mutex::default(),
             targets: RwLock::default(),
             names: RwLock::default(),
+            open_spool,
+            spools: Mutex::default(),
         })
     }
 
@@ -137,7 +149,7 @@ impl Notifier {
 
     /// Returns whether every target with valid settings has started.
     fn replace_targets(
-        &self,
+        self: &Arc<Self>,
         store: &Store,
         all: &[TargetSettings],
         trust_store: &dyn Fn() -> ClientConfig,
@@ -166,6 +178,7 @@ impl Notifier {
             let consumer = target.courier().cloned();
             self.names.write().insert(id, target.settings.name.clone());
             self.targets.write().insert(id, target);
+            self.spool(id);
             let consumer = consumer.map(|consumer| consumer as Arc<dyn QueueConsumer>);
             store.queue().set_consumer(id, consumer);
         }
@@ -182,6 +195,27 @@ impl Notifier {
         !self.targets.read().values().any(has_failed)
     }
 
+    /// Returns the spool of a target, and opens it if necessary.
+    fn spool(self: &Arc<Self>, id: TargetId) -> Arc<dyn Spool> {
+        let open = || {
+            let consumer = spool::consumer(Arc::downgrade(self), id);
+            (self.open_spool)(&format!("events_{:016x}", id.0), consumer)
+        };
+        Arc::clone(self.spools.lock().entry(id).or_insert_with(open))
+    }
+
+    /// Returns a target's spool and counters, and its client unless it is disabled or removed.
+    pub(crate) fn spool_of(
+        self: &Arc<Self>,
+        id: TargetId,
+    ) -> (Arc<dyn Spool>, Arc<Counters>, CourierState) {
+        let spool = self.spool(id);
+        match self.targets.read().get(&id) {
+            Some(target) => (spool, Arc::clone(&target.counters), target.courier.clone()),
+            None => (spool, Arc::default(), Ok(None)),
+        }
+    }
+
     fn start_target(
         &self,
         settings: &TargetSettings,
@@ -190,7 +224,7 @@ impl Notifier {
     ) -> ConfiguredTarget {
         let start = |config| {
             let target = Target::new(config, trust_store())?;
-            let courier = Courier::spawn(
+            let courier = Courier::new(
                 target,
                 settings.limit.entries_max,
                 &self.renderer,
@@ -266,7 +300,7 @@ impl Notifier {
         Ok(())
     }
 
-    /// Sends the event of a read or of a bucket, without queueing it durably.
+    /// Sends the event of a read or of a bucket, through the spools of its targets.
     ///
     /// `context` is called only if a rule or a listener selects the event.
     pub fn publish(
@@ -281,18 +315,22 @@ impl Notifier {
         let render = || self.renderer.line(&event(), bucket, key);
         self.listeners.publish(occurrence, render);
         for id in self.select_targets(rules, occurrence) {
-            let state = self.cluster_state.view();
-            let user = state
-                .buckets
-                .by_id(bucket)
-                .and_then(|(_, bucket)| bucket.charged_to.as_deref());
-            let owner = backlog_owner(occurrence.bucket.0, user);
-            if let Some(target) = self.targets.read().get(&id) {
-                match target.courier() {
-                    Some(courier) => courier
-                        .send_best_effort(owner, self.renderer.message(&event(), bucket, key)),
-                    None => drop(target.counters.dropped.fetch_add(1, Relaxed)),
-                }
+            let spool = self.spools.lock().get(&id).cloned();
+            let limit = self
+                .targets
+                .read()
+                .get(&id)
+                .map(|target| target.settings.limit);
+            if let Some((spool, limit)) = spool.zip(limit) {
+                let len_max = if limit.only_if_nearly_full {
+                    u64::MAX
+                } else {
+                    limit.entries_max
+                };
+                spool.push(
+                    spool::encode(&self.renderer.message(&event(), bucket, key)),
+                    len_max,
+                );
             }
         }
     }
@@ -327,22 +365,31 @@ impl Notifier {
         ids.extend(self.targets.read().keys());
         ids.sort_unstable();
         ids.dedup();
+        let is_nearly_full = store.queue().has_nearly_full_drive();
         let status = |id: TargetId| {
             let stats = stats.iter().find(|stats| stats.target == id).cloned();
-            Some(self.target_status(self.name(id)?, &stats.unwrap_or_default()))
+            Some(self.target_status(self.name(id)?, &stats.unwrap_or_default(), is_nearly_full))
         };
         let mut all: Vec<TargetStatus> = ids.into_iter().filter_map(status).collect();
         all.sort_by(|a, b| a.arn.cmp(&b.arn));
         all
     }
 
-    fn target_status(&self, name: TargetName, stats: &TargetStats) -> TargetStatus {
+    fn target_status(
+        &self,
+        name: TargetName,
+        stats: &TargetStats,
+        is_nearly_full: bool,
+    ) -> TargetStatus {
         let targets = self.targets.read();
         let target = targets.get(&name.queue_id());
         let missing = || ("missing", Some("the target is not configured".to_owned()));
         let defined = target.filter(|target| target.settings.is_defined);
         let (state, error) = defined.map_or_else(missing, ConfiguredTarget::state);
         let limit = target.map_or(DEFAULT_LIMIT, |target| target.settings.limit);
+        let spool = self.spools.lock().get(&name.queue_id()).cloned();
+        let (spooled, unspooled) = spool.map_or((0, 0), |spool| spool.counts());
+        let is_limited = is_nearly_full || !limit.only_if_nearly_full;
         let counters = target
             .map(|target| Arc::clone(&target.counters))
             .unwrap_or_default();
@@ -365,16 +412,16 @@ impl Notifier {
             endpoint: endpoint.unwrap_or_default(),
             state: state.to_owned(),
             errors: BTreeMap::from_iter(error.map(|error| (self.address().to_owned(), error))),
-            backlog: stats.pending,
+            backlog: stats.pending + spooled,
             oldest_seconds: age_ms.unwrap_or(0) / 1000,
-            queue_limit: limit.entries_max,
-            is_full: stats.is_full(limit.entries_max),
+            queue_limit: if is_limited { limit.entries_max } else { 0 },
+            is_full: is_limited && stats.is_full(limit.entries_max),
             dead_letters: stats.dead_letters,
             denied: counters.denied.load(Relaxed),
             overflow: overflow.to_owned(),
             sent: stats.delivered + counters.sent.load(Relaxed),
             failed: stats.failed,
-            dropped: stats.dropped + stats.rejected + counters.dropped.load(Relaxed),
+            dropped: stats.dropped + stats.rejected + counters.dropped.load(Relaxed) + unspooled,
             sending: counters.sending.load(Relaxed),
         }
     }

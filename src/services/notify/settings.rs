@@ -10,6 +10,7 @@ use crate::name::TargetName;
 /// The limit of a target without valid settings for it.
 pub(crate) const DEFAULT_LIMIT: BacklogLimit = BacklogLimit {
     entries_max: 100_000,
+    only_if_nearly_full: true,
     when_full: WhenFull::Drop,
 };
 
@@ -91,6 +92,7 @@ fn parse_limit(lookup: &dyn Fn(&str) -> Option<String>) -> (BacklogLimit, Option
     (
         BacklogLimit {
             entries_max,
+            only_if_nearly_full: !matches!(count, Ok(Some(1..))),
             when_full,
         },
         count.and(policy).err(),
@@ -103,8 +105,8 @@ mod tests {
 
     use super::*;
 
-    /// Returns the limit, the policy and the invalid key.
-    fn parse(settings: &str) -> (u64, WhenFull, Option<&'static str>) {
+    /// Returns the limit while the drives have room, the policy and the invalid key.
+    fn parse(settings: &str) -> (Option<u64>, WhenFull, Option<&'static str>) {
         let lookup = |key: &str| {
             let mut pairs = settings.split(' ').filter_map(|pair| pair.split_once('='));
             Some(pairs.find(|pair| pair.0 == key)?.1.to_owned())
@@ -112,7 +114,7 @@ mod tests {
         let name = TargetName::parse_arn("arn:minio:sqs::a:webhook").unwrap();
         let TargetSettings { limit, config, .. } = TargetSettings::parse(name, &lookup);
         (
-            limit.entries_max,
+            (!limit.only_if_nearly_full).then_some(limit.entries_max),
             limit.when_full,
             config.err().map(|error| error.key),
         )
@@ -141,14 +143,14 @@ mod tests {
     #[test]
     fn small_limit_applies_only_with_an_explicit_policy() {
         for (settings, limit, policy) in [
-            ("", 100_000, Drop),
-            ("queue_limit=10", 100_000, Drop),
-            ("queue_limit=10 queue_overflow=", 100_000, Drop),
-            ("queue_limit=100001", 100_001, Drop),
-            ("queue_limit=10 queue_overflow=drop", 10, Drop),
-            ("queue_limit=10 queue_overflow=reject", 10, Refuse),
-            ("queue_limit=0 queue_overflow=reject", 100_000, Refuse),
-            ("enable=off queue_overflow=reject", 100_000, Refuse),
+            ("", None, Drop),
+            ("queue_limit=10", Some(100_000), Drop),
+            ("queue_limit=10 queue_overflow=", Some(100_000), Drop),
+            ("queue_limit=100001", Some(100_001), Drop),
+            ("queue_limit=10 queue_overflow=drop", Some(10), Drop),
+            ("queue_limit=10 queue_overflow=reject", Some(10), Refuse),
+            ("queue_limit=0 queue_overflow=reject", None, Refuse),
+            ("enable=off queue_overflow=reject", None, Refuse),
         ] {
             assert_eq!(parse(settings), (limit, policy, None), "{settings}");
         }
@@ -157,8 +159,8 @@ mod tests {
     #[test]
     fn invalid_setting_does_not_reset_the_other() {
         let parsed = parse("queue_limit=-1 queue_overflow=reject");
-        assert_eq!(parsed, (100_000, Refuse, Some("queue_limit")));
+        assert_eq!(parsed, (None, Refuse, Some("queue_limit")));
         let parsed = parse("queue_limit=200000 queue_overflow=block");
-        assert_eq!(parsed, (200_000, Drop, Some("queue_overflow")));
+        assert_eq!(parsed, (Some(200_000), Drop, Some("queue_overflow")));
     }
 }

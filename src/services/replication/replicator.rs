@@ -65,8 +65,8 @@ pub struct ReplicatorConfig {
     pub tls: ClientConfig,
     /// This node's address.
     pub node: String,
-    /// How many changes each node queues for each target.
-    pub queue_limit: u64,
+    /// How many changes each node queues for each target, if that is limited.
+    pub queue_limit: Option<u64>,
     /// An address at which this process reaches its own S3 API.
     pub local_address: Option<SocketAddr>,
     /// Whether that API uses TLS.
@@ -136,7 +136,10 @@ impl Replicator {
                 cluster_state: config.cluster_state,
                 decryptor: config.decryptor,
                 node: config.node,
-                dead_letters_max: config.queue_limit.div_ceil(DEAD_LETTERS_DIVISOR),
+                dead_letters_max: config
+                    .queue_limit
+                    .unwrap_or(crate::task::DEFAULT_ENTRIES_MAX)
+                    .div_ceil(DEAD_LETTERS_DIVISOR),
                 standby_throttle: RateLimiter::default(),
                 standby_scans: Semaphore::new(STANDBY_SCANS_MAX),
                 standby_checks: Semaphore::new(STANDBY_CHECKS_MAX),

@@ -86,15 +86,20 @@ impl Deletion {
     }
 }
 
+/// Without a configured limit, this one applies to lifecycle rules and dead letters, and to other
+/// changes while a drive is nearly full.
+pub(crate) const DEFAULT_ENTRIES_MAX: u64 = 100_000;
+
 /// Selects the changes that are queued for remote targets.
 pub struct ReplicationRules {
     cluster_state: Arc<ClusterState>,
-    entries_max: u64,
+    entries_max: Option<u64>,
 }
 
 impl ReplicationRules {
-    /// Creates the rules. Each node queues up to `entries_max` changes for each target.
-    pub fn new(cluster_state: &Arc<ClusterState>, entries_max: u64) -> Self {
+    /// Creates the rules. Each node queues up to `entries_max` changes for each target, or else as
+    /// many as the drives have room for.
+    pub fn new(cluster_state: &Arc<ClusterState>, entries_max: Option<u64>) -> Self {
         Self {
             cluster_state: Arc::clone(cluster_state),
             entries_max,
@@ -147,7 +152,12 @@ impl QueueRules for ReplicationRules {
 
 /// Returns the bound on the backlog for a change. No scan can find a deletion that was dropped, so
 /// those of clients get more room, and lifecycle rules wait for it.
-pub(crate) fn limit_for(cause: Cause, origin: ChangeOrigin, entries_max: u64) -> BacklogLimit {
+pub(crate) fn limit_for(
+    cause: Cause,
+    origin: ChangeOrigin,
+    configured: Option<u64>,
+) -> BacklogLimit {
+    let entries_max = configured.unwrap_or(DEFAULT_ENTRIES_MAX);
     let (entries_max, when_full) = match (cause, origin) {
         (_, ChangeOrigin::Lifecycle) => (entries_max.div_ceil(2), WhenFull::Refuse),
         (Cause::Deleted(_), _) => (entries_max.saturating_mul(5), WhenFull::Drop),
@@ -155,6 +165,7 @@ pub(crate) fn limit_for(cause: Cause, origin: ChangeOrigin, entries_max: u64) ->
     };
     BacklogLimit {
         entries_max,
+        only_if_nearly_full: configured.is_none() && when_full == WhenFull::Drop,
         when_full,
     }
 }

@@ -280,7 +280,7 @@ fn only_a_standby_receives_expirations_and_replicated_changes() {
 
 #[test]
 fn full_queue_stops_lifecycle_rules_but_no_client() {
-    let when_full = |origin| limit_for(Cause::Deleted(deletion(1)), origin, 10).when_full;
+    let when_full = |origin| limit_for(Cause::Deleted(deletion(1)), origin, Some(10)).when_full;
     assert_eq!(
         [ChangeOrigin::Client, ChangeOrigin::Lifecycle].map(when_full),
         [WhenFull::Drop, WhenFull::Refuse]

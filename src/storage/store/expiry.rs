@@ -239,6 +239,7 @@ impl ErasureSet {
         !state.is_loaded(loc.slot, self.id)
             || located.is_none_or(|(_, _, location)| {
                 state.has_more_than(0, target, &location)
+                    || state.may_have_spilled(target, &location)
                     || state.has_dead_letter(target, &location)
             })
     }

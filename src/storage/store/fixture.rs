@@ -26,6 +26,7 @@ impl StoreServices {
             clock: Arc::new(NoSettings),
             lifecycle: Arc::new(NoSettings),
             queue_rules: Vec::new(),
+            queue_window_len: crate::QUEUE_WINDOW_LEN,
             heal_observer: Box::new(|_| {}),
         }
     }

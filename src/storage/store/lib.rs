@@ -129,7 +129,7 @@ pub use record::receipt::{Receipt, ReceiptState};
 pub use relocation::space::DriveSpace;
 pub use set::bucket_state::{BucketStateSource, ClusterClock};
 pub use set::lifecycle_source::{LifecycleChange, LifecycleSource};
-pub use set::services::{HISTORY_WINDOW_LEN, StoreServices};
+pub use set::services::{HISTORY_WINDOW_LEN, QUEUE_WINDOW_LEN, StoreServices};
 pub use shards::Verification;
 pub use shards::pieces::PieceReader;
 pub use shards::staging::Body;

@@ -5,6 +5,7 @@ mod dead_letters;
 mod delivery;
 pub(crate) mod drives;
 mod manage;
+mod refill;
 mod supervisor;
 pub(crate) mod sync;
 
@@ -29,8 +30,8 @@ pub(crate) struct DurableQueue {
     /// Held for a namespace while its entries are scanned or removed. A scan would otherwise load an entry
     /// again that was delivered meanwhile.
     namespace_locks: Vec<Mutex<()>>,
-    /// Held while entries get new IDs, and while an operator's action could miss them for that
-    /// reason. It is taken before the lock of a namespace.
+    /// Held while entries get new IDs or spilled ones are loaded, and while an operator's action
+    /// could miss them for that reason. It is taken before the lock of a namespace.
     rewrite_lock: Mutex<()>,
     /// The number of attempts to give entries new IDs.
     rewrites: AtomicU64,
@@ -97,15 +98,17 @@ impl DurableQueue {
             .contains(slot)
     }
 
-    /// Returns whether the backlog has all pending entries of an entry's key.
-    fn is_key_loaded(&self, state: &BacklogState, id: &QueueEntryId) -> bool {
-        self.namespaces_of(id)
-            .all(|namespace| state.is_loaded(id.change.slot, namespace.id))
+    /// Returns whether the backlog accounts for all pending entries of a slot.
+    fn is_slot_loaded(&self, state: &BacklogState, slot: Slot) -> bool {
+        let map = self.namespaces.snapshot();
+        let mut namespaces = map.source(slot).into_iter().chain([&map.owner]);
+        namespaces.all(|namespace| state.is_loaded(slot, namespace.id))
     }
 
     /// Returns whether this process may deliver the oldest entry of a key.
     fn is_deliverable(&self, state: &BacklogState, id: &QueueEntryId) -> bool {
-        (self.is_key_loaded(state, id) || is_rule_disabled(ProtocolRule::QueueLoadsBeforeDelivery))
+        (self.is_slot_loaded(state, id.change.slot)
+            || is_rule_disabled(ProtocolRule::QueueLoadsBeforeDelivery))
             && self
                 .namespaces_of(id)
                 .all(|namespace| namespace.leaseholder.holds(id.change.slot))
@@ -119,13 +122,10 @@ impl DurableQueue {
         }
     }
 
-    /// Returns the slots of which the backlog has all pending entries.
+    /// Returns the slots whose pending entries the backlog accounts for.
     fn loaded_slots(&self, state: &BacklogState) -> impl Iterator<Item = Slot> {
-        let map = self.namespaces.snapshot();
-        SlotMask::all().iter().filter(move |slot| {
-            let mut namespaces = map.source(*slot).into_iter().chain([&map.owner]);
-            namespaces.all(|namespace| state.is_loaded(*slot, namespace.id))
-        })
+        let slots = SlotMask::all().iter();
+        slots.filter(move |slot| self.is_slot_loaded(state, *slot))
     }
 
     pub(crate) fn progress(&self, targets: &[TargetId]) -> QueueProgress {
@@ -150,29 +150,6 @@ impl DurableQueue {
                 .filter(|(_, count)| *count > 0)
                 .collect(),
         }
-    }
-
-    /// Removes all entries of a target. Returns their number, and the slots in which none
-    /// can remain. The overflow markers stay, unless the target has been removed.
-    pub(crate) async fn purge(&self, target: TargetId, is_removed: bool) -> (u64, SlotMask) {
-        let (purged, slots) = {
-            let mut state = self.backlog.state.lock();
-            let slots = self.loaded_slots(&state).collect();
-            let backlog = state.target(target);
-            let purged = backlog.len() + backlog.snapshot().dead_letters;
-            backlog.stats.dropped += purged;
-            for id in backlog.ids(is_removed) {
-                self.remove_entry(&mut state, id);
-            }
-            (purged, slots)
-        };
-        if purged > 0 {
-            let target = self.backlog.describe(target);
-            let entries = purged;
-            tracing::warn!(target, entries, "purged undelivered queue entries");
-        }
-        self.flush().await;
-        (purged, slots)
     }
 
     /// Removes the delivered entries from the drives now.

@@ -119,10 +119,10 @@ impl Store {
             deployment,
             drives: Arc::default(),
             last_issued: Arc::default(),
-            backlog: Arc::new(Backlog {
-                rules: services.queue_rules.clone(),
-                ..Backlog::default()
-            }),
+            backlog: Arc::new(Backlog::new(
+                services.queue_rules.clone(),
+                services.queue_window_len,
+            )),
             download_budget: BufferBudget::new(download_mib),
             inline_budget: InlineBudget::new(services.inline_memory),
             md5: Arc::new(Md5Pool::new()),

@@ -2,12 +2,13 @@
 
 use std::io;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::Path;
 use std::sync::Arc;
 
 use cluster_state::ClusterState;
 use crypto::VersionMac;
 use drive::AUDIT_QUEUES;
+use layout::DriveRole;
 use maintenance::{ClusterBucketState, ClusterLifecycle, MajorityClock};
 use notify::Notifier;
 use replication::{ReplicationRules, Version};
@@ -17,7 +18,7 @@ use server_host::shutdown::ServiceControl;
 use server_http::counters::Metrics;
 use server_http::tls::Certificates;
 use server_telemetry::broadcast::Broadcaster;
-use server_telemetry::delivery::DiskQueue;
+use server_telemetry::delivery::{DiskQueue, QueueDir};
 use server_telemetry::log_buffer::LogBuffer;
 use server_telemetry::node_context::NodeContext;
 use server_telemetry::request_log::audit::Audit;
@@ -85,6 +86,7 @@ impl StartupContext<'_> {
                 Arc::<Notifier>::clone(&sources.notifier),
                 Arc::new(replication),
             ],
+            queue_window_len: store::QUEUE_WINDOW_LEN,
             heal_observer: heal_observer(heal_traces, Arc::clone(cluster_state)),
         };
         let store = Arc::new(store_setup::open_store(topology, cluster_state, services));
@@ -108,13 +110,14 @@ impl StartupContext<'_> {
         } else {
             "https"
         };
-        let notifier = Notifier::new(cluster_state, format!("{scheme}://{address}"));
+        let queue = audit_queue(config, Arc::clone(topology), cluster_state);
+        let spools = super::event_spool::opener(queue.clone());
+        let notifier = Notifier::new(cluster_state, format!("{scheme}://{address}"), spools);
         let node_info = NodeContext {
             deployment: cluster_state.view().deployment.clone(),
             node: notifier.address().to_owned(),
             domains: Domains::new(config.domains.iter().map(String::as_str)),
         };
-        let queue = audit_queue(config, Arc::clone(topology), cluster_state);
         let sinks = Arc::new(RequestSinks {
             trace: Broadcaster::new(),
             auth_failures: Arc::clone(self.auth_failures),
@@ -137,16 +140,24 @@ impl StartupContext<'_> {
 fn audit_queue(
     config: &Config,
     topology: Arc<Topology>,
-    cluster_state: &ClusterState,
+    cluster_state: &Arc<ClusterState>,
 ) -> DiskQueue {
     let state = config.state_dir.clone();
-    let dirs = move || -> Vec<PathBuf> {
+    let weak = Arc::downgrade(cluster_state);
+    let dirs = move || -> Vec<QueueDir> {
+        let view = weak.upgrade().map(|cluster_state| cluster_state.view());
+        let is_draining = |number| {
+            let drive = view.as_ref().and_then(|view| view.layout.drive(number));
+            drive.is_some_and(|drive| drive.role == DriveRole::Draining)
+        };
         let drives = topology.local_handles().filter(|handle| is_online(handle));
-        let roots = state
-            .as_deref()
-            .into_iter()
-            .chain(drives.map(|handle| handle.path()));
-        roots.map(|root| root.join(AUDIT_QUEUES)).collect()
+        let drives = drives.map(|handle| (handle.path(), is_draining(handle.number())));
+        let roots = state.as_deref().map(|root| (root, false)).into_iter();
+        let dir = |(root, is_draining): (&Path, bool)| QueueDir {
+            path: root.join(AUDIT_QUEUES),
+            is_draining,
+        };
+        roots.chain(drives).map(dir).collect()
     };
     DiskQueue::new(cluster_state.keyring_root(), Arc::new(dirs))
 }

@@ -22,15 +22,18 @@ type OutboxEntry = (Arc<Outbox>, Arc<WebhookSender>);
 pub struct Outboxes {
     /// The default queue, for webhooks without a queue directory.
     disk_queue: DiskQueue,
+    unsynced_max: u64,
     opened: Mutex<BTreeMap<OutboxKey, OutboxEntry>>,
     active: RwLock<Vec<Arc<Outbox>>>,
 }
 
 impl Outboxes {
-    /// Creates a set without targets. `disk_queue` is their default storage.
-    pub fn new(disk_queue: DiskQueue) -> Self {
+    /// Creates a set without targets. `disk_queue` is their default storage, which each uses only
+    /// for what exceeds `unsynced_max` bytes.
+    pub fn new(disk_queue: DiskQueue, unsynced_max: u64) -> Self {
         Self {
             disk_queue,
+            unsynced_max,
             opened: Mutex::default(),
             active: RwLock::default(),
         }
@@ -47,7 +50,8 @@ impl Outboxes {
         let opened = self.opened.lock();
         let is_active =
             |(outbox, _): &&OutboxEntry| active.iter().any(|other| Arc::ptr_eq(other, outbox));
-        let to_status = |(outbox, sender): &OutboxEntry| (outbox.name.clone(), sender.is_healthy());
+        let to_status =
+            |(outbox, sender): &OutboxEntry| (outbox.name().to_owned(), sender.is_healthy());
         opened.values().filter(is_active).map(to_status).collect()
     }
 
@@ -64,7 +68,7 @@ impl Outboxes {
             .collect();
         let mut active = self.active.write();
         let next = all.iter().zip(webhooks).filter_map(|(opened, webhook)| {
-            let previous = || active.iter().find(|outbox| outbox.name == webhook.name);
+            let previous = || active.iter().find(|outbox| outbox.name() == webhook.name);
             opened.as_ref().ok().or_else(previous).cloned()
         });
         *active = next.collect();
@@ -83,12 +87,17 @@ impl Outboxes {
                 sender.set_endpoint(endpoint);
                 outbox
                     .queued_max
-                    .store(webhook.queue_size as u64, Ordering::Relaxed);
+                    .store(webhook.queue_size.unwrap_or(u64::MAX), Ordering::Relaxed);
                 Ok(Arc::clone(outbox))
             }
             Entry::Vacant(new) => {
                 let sender = Arc::new(WebhookSender::new(endpoint));
-                let outbox = Outbox::to_webhook(webhook, Arc::clone(&sender), &self.disk_queue)?;
+                let outbox = Outbox::to_webhook(
+                    webhook,
+                    Arc::clone(&sender),
+                    &self.disk_queue,
+                    self.unsynced_max,
+                )?;
                 let outbox = Arc::new(outbox);
                 new.insert((Arc::clone(&outbox), sender));
                 Ok(outbox)

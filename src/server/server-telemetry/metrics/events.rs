@@ -67,7 +67,11 @@ const TARGET_FAMILIES: [TargetFamily; 9] = [
         None,
         GAUGE,
         "Limit of each owner's backlog on this node.",
-        |target| target.queue_limit,
+        |target| {
+            Some(target.queue_limit)
+                .filter(|limit| *limit > 0)
+                .unwrap_or(u64::MAX)
+        },
     ),
     (
         "sarsen_notify_target_oldest_event_seconds",

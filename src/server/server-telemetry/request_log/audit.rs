@@ -21,6 +21,8 @@ use crate::request_log::RequestRecord;
 
 /// How long shutdown waits for queued records to be delivered.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
+/// Log lines report drive failures, so this many bytes of them are queued without using a drive.
+const LOG_UNSYNCED_MAX: u64 = 8 << 20;
 
 /// A request of a joining node or an operator command. Neither uses HTTP.
 pub struct AuditEvent {
@@ -83,9 +85,8 @@ impl Audit {
         let audit = Self {
             node_info,
             file,
-            // Log lines report drive failures, so they are not queued on drives.
-            log: Arc::new(Outboxes::new(storage.with_dirs(Vec::new()))),
-            requests: Outboxes::new(storage),
+            log: Arc::new(Outboxes::new(storage.clone(), LOG_UNSYNCED_MAX)),
+            requests: Outboxes::new(storage, 0),
         };
         audit.reconfigure(webhooks)?;
         tokio::spawn(forward_logs(

@@ -89,6 +89,7 @@ fn missing_target_rejects_no_change() {
 fn only_lock_changes_are_exempt_from_rejection() {
     let limit = |when_full| BacklogLimit {
         entries_max: 3,
+        only_if_nearly_full: false,
         when_full,
     };
     let is_exempt =

@@ -1,7 +1,7 @@
 //! Creates the queue entries that are committed together with a record.
 
 use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -182,9 +182,11 @@ impl ErasureSet {
             let owner = entry.owner;
             let limit = entry.limit;
             let mut state = self.backlog.state.lock();
+            let is_limited =
+                !limit.only_if_nearly_full || self.has_nearly_full_drive(&state.nearly_full);
             let backlog = state.target(entry.target);
-            let is_full =
-                !backlog
+            let is_full = is_limited
+                && !backlog
                     .owners
                     .has_room(owner.unwrap_or(0), limit.entries_max, may_use_reserve);
             if is_full && limit.when_full == WhenFull::Refuse {
@@ -213,6 +215,15 @@ impl ErasureSet {
             admitted.entries.push(QueueEntry { id, body });
         }
         Ok(admitted)
+    }
+
+    fn has_nearly_full_drive(&self, nearly_full: &BTreeSet<u16>) -> bool {
+        if nearly_full.is_empty() {
+            return false;
+        }
+        let row = self.rows.row(self.slot);
+        let mut members = row.members.iter();
+        members.any(|member| nearly_full.contains(&member.number))
     }
 
     /// Returns the ID under which the drives store the queue entries of a record.

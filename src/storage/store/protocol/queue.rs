@@ -130,6 +130,8 @@ pub struct BacklogLimit {
     /// The number of pending entries at which one owner's backlog on one node is full. Deletions
     /// may use twice as many, unless a lifecycle rule causes them.
     pub entries_max: u64,
+    /// Whether the bound applies only while a drive of the key's set is nearly full.
+    pub only_if_nearly_full: bool,
     /// What happens to further changes.
     pub when_full: WhenFull,
 }

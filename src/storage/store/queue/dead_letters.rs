@@ -17,7 +17,8 @@ use crate::queue::drives::{BODIES_PER_REQUEST, DRIVE_TIMEOUT, write_entries};
 
 /// The minimum time between two rounds, each of which logs one line per target.
 const COLLECT_INTERVAL: Duration = Duration::from_secs(1);
-/// The targets that defer entries share this many times the limit of one.
+/// The targets that defer entries share this many times the limit of one. So do the owners of
+/// another target.
 const SHARED_FACTOR: u64 = 10;
 /// A target may exceed that shared room while it has less than this fraction (1/N) of its limit.
 const SMALL_TARGET_DIVISOR: u64 = 100;
@@ -30,7 +31,7 @@ pub(super) enum DeferError {
     NotStored,
 }
 
-/// Returns whether a target that has `own` of a node's `total` dead letters may defer another entry.
+/// Returns whether a target or owner that has `own` of `total` dead letters may add another.
 fn has_room(own: u64, total: u64, limit: u64) -> bool {
     let is_small = own < limit.div_ceil(SMALL_TARGET_DIVISOR);
     own < limit && (is_small || total < limit.saturating_mul(SHARED_FACTOR))
@@ -118,7 +119,8 @@ impl DurableQueue {
                 .map_or(0, |(consumer, _)| consumer.dead_letters_max());
             let stored = backlog.owners.usage_of(id.owner()).dead_letters;
             let count = counts.entry((target, id.owner())).or_insert(stored);
-            if *count < limit && backlog.contains(&id) {
+            let due = by_target.get(&target).map_or(0, Vec::len) as u64;
+            if has_room(*count, backlog.dead_letters.len() + due, limit) && backlog.contains(&id) {
                 *count += 1;
                 by_target.entry(target).or_default().push(id);
             }

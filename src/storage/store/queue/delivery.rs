@@ -203,12 +203,14 @@ impl Delivery {
         }
     }
 
-    /// Drops those of the `lost` entries that are from earlier leases. Their leaseholder removed them
-    /// after they were loaded here, or they were never acknowledged.
+    /// Drops those of the `lost` entries that a scan found, or that are from earlier leases. They
+    /// were removed after they were loaded here, or they were never acknowledged.
     fn forget_removed(&mut self, lost: &BTreeSet<QueueEntryId>) {
         for id in lost {
             let mut state = self.queue.backlog.state.lock();
-            if !state.is_current(id.change.slot, id.change.seq.epoch) {
+            let mut entries = self.entries.iter();
+            let is_scanned = entries.any(|(other, entry)| other == id && entry.is_scanned);
+            if is_scanned || !state.is_current(id.change.slot, id.change.seq.epoch) {
                 self.queue.remove_entry(&mut state, *id);
                 state.target(self.target).finish(id);
                 self.entries.retain(|(other, _)| other != id);

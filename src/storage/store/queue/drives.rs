@@ -42,12 +42,48 @@ pub(super) struct QueueListing {
     pub(super) entries: BTreeMap<QueueEntryId, Copies>,
     /// The leases that have a read quorum, and whose fence no drive rejected.
     pub(super) leases: Vec<Lease>,
+    /// The first ID that the listing does not cover, if there may be further entries.
+    pub(super) next: Option<QueueEntryId>,
     table: Arc<Table>,
-    /// The drives that were scanned to the end, and whether each was voting throughout.
+    /// The drives that were scanned to its end, and whether each was voting throughout.
     scanned: BTreeMap<u16, bool>,
 }
 
+/// Lists the entries of some slots in parts of bounded size.
+pub(super) struct QueueListings {
+    /// The leases whose slots are unfinished, in slot order.
+    pub(super) leases: Vec<Lease>,
+    start: QueueEntryId,
+}
+
+impl QueueListings {
+    pub(super) fn new(leases: Vec<Lease>) -> Self {
+        let start = QueueEntryId::first_of_key(Slot::new(0), 0);
+        Self { leases, start }
+    }
+
+    /// Returns the next part, with the leases of the slots that it reaches. A lease without a read
+    /// quorum is left out of all further parts.
+    pub(super) async fn next(&mut self, namespace: &Namespace, limit: Duration) -> QueueListing {
+        let leases = std::mem::take(&mut self.leases);
+        let mut listing = list_entries(namespace, leases, self.start, limit).await;
+        if let Some(next) = listing.next {
+            self.start = next;
+            self.leases.clone_from(&listing.leases);
+            let slot = next.change.slot;
+            self.leases.retain(|lease| lease.fence.slot >= slot);
+            listing.leases.retain(|lease| lease.fence.slot <= slot);
+        }
+        listing
+    }
+}
+
 impl QueueListing {
+    /// Returns whether no later listing can have entries of a slot.
+    pub(super) fn finishes(&self, slot: Slot) -> bool {
+        self.next.is_none_or(|next| slot < next.change.slot)
+    }
+
     /// Returns the positions of a slot that were scanned to the end.
     pub(super) fn scanned(&self, slot: Slot) -> DriveMask {
         let row = self.table.row(slot);
@@ -83,13 +119,16 @@ impl QueueListing {
 }
 
 /// Raises the fences of `leases`, which must be in slot order, and lists the entries of their
-/// slots. Once each has a read quorum, waits at most `limit` for each further page.
+/// slots from `start` on, about one window's worth from each drive. Once each slot has a read
+/// quorum, waits at most `limit` for each further page.
 pub(super) async fn list_entries(
     namespace: &Namespace,
     mut leases: Vec<Lease>,
+    start: QueueEntryId,
     limit: Duration,
 ) -> QueueListing {
     let table = namespace.rows.table();
+    let len_max = namespace.services.queue_window_len;
     let mut fences = BTreeMap::<u16, Vec<Fence>>::new();
     let occupied = Vec::from_iter(table.rows.iter().map(|(row, _)| row.occupied()));
     for Lease { fence, .. } in &leases {
@@ -107,7 +146,7 @@ pub(super) async fn list_entries(
         let page = member.scan_queue(QueueScan {
             fences: Arc::clone(&fences),
             start,
-            max_entries: PAGE_LEN,
+            max_entries: PAGE_LEN.min(len_max),
         });
         async move {
             let page = page.await;
@@ -119,15 +158,15 @@ pub(super) async fn list_entries(
             )
         }
     };
-    let first = QueueEntryId::first_of_key(Slot::new(0), 0);
     let mut pages = FuturesUnordered::from_iter(
         fences
             .into_iter()
-            .map(|(drive, fences)| request(drive, true, fences.into(), first)),
+            .map(|(drive, fences)| request(drive, true, fences.into(), start)),
     );
     let mut listing = QueueListing {
         entries: BTreeMap::new(),
         leases: Vec::new(),
+        next: None,
         table,
         scanned: BTreeMap::new(),
     };
@@ -136,6 +175,7 @@ pub(super) async fn list_entries(
     };
     let mut waiting = leases.clone();
     let mut fenced = BTreeSet::new();
+    let mut lens = BTreeMap::<u16, usize>::new();
     loop {
         let next = if waiting.is_empty() {
             timeout(limit, pages.next()).await.ok().flatten()
@@ -148,15 +188,21 @@ pub(super) async fn list_entries(
         let Ok(page) = page else { continue };
         listing.add_page(drive, &page);
         fenced.extend(page.fenced);
-        if let Some(start) = page.next {
+        let len = lens.entry(drive).or_default();
+        *len += page.entries.len();
+        if let Some(start) = page.next.filter(|_| *len < len_max) {
             pages.push(request(drive, is_voting, fences, start));
             continue;
         }
+        listing.next = listing.next.into_iter().chain(page.next).min();
         listing.scanned.insert(drive, is_voting);
         while waiting
             .pop_if(|lease| has_quorum(&listing, lease))
             .is_some()
         {}
+    }
+    if let Some(next) = listing.next {
+        listing.entries.split_off(&next);
     }
     if !fenced.is_empty() {
         namespace.services.transport.catch_up().await;

@@ -1,9 +1,10 @@
 //! Lists, retries and purges the entries that an operator selects.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drive::QueueEntryId;
+use drive::{QueueEntryId, QueueEntryKind};
 use tokio::time::Instant;
 use types::{Slot, SlotMask};
 
@@ -11,12 +12,76 @@ use crate::protocol::queue::{
     ListedQueueEntry, QueueAction, QueueReport, QueueSelection, TargetId,
 };
 use crate::queue::DurableQueue;
-use crate::set::backlog::decode_body;
+use crate::queue::refill::SpillScan;
+use crate::set::backlog::{BacklogState, decode_body};
 
 /// After this time, a request starts no further slot. The caller sends another for the rest.
 const REQUEST_BUDGET: Duration = Duration::from_secs(1);
+/// How many slots a purge scans together.
+const PURGED_SLOTS_PER_SCAN: usize = 8;
 
 impl DurableQueue {
+    /// Removes the entries of a target, for about [`REQUEST_BUDGET`]. Returns their number, and the
+    /// slots in which none can remain. The overflow markers stay, unless the target has been removed.
+    pub(crate) async fn purge(&self, target: TargetId, is_removed: bool) -> (u64, SlotMask) {
+        let lock = self.rewrite_lock.lock().await;
+        let deadline = Instant::now() + REQUEST_BUDGET;
+        let mut purged = 0;
+        let (loaded, spilled) = {
+            let mut state = self.backlog.state.lock();
+            let loaded: SlotMask = self.loaded_slots(&state).collect();
+            for id in state.target(target).ids(is_removed) {
+                if id.kind == QueueEntryKind::OverflowMarker {
+                    self.remove_entry(&mut state, id);
+                } else {
+                    purged += u64::from(self.purge_entry(&mut state, id));
+                }
+            }
+            (loaded, state.target(target).spilled_slots())
+        };
+        let mut unfinished = BTreeSet::from_iter(spilled.iter().copied());
+        for slots in spilled.chunks(PURGED_SLOTS_PER_SCAN) {
+            let mut scan = SpillScan::new(self, target, slots.iter().copied());
+            while let Some(page) = Box::pin(scan.next_page()).await {
+                {
+                    let mut state = self.backlog.state.lock();
+                    for id in page.into_keys() {
+                        purged += u64::from(self.purge_entry(&mut state, id));
+                    }
+                }
+                self.flush().await;
+            }
+            unfinished.retain(|slot| !scan.covers(*slot));
+            if Instant::now() > deadline {
+                break;
+            }
+        }
+        drop(lock);
+        if purged > 0 {
+            let target = self.backlog.describe(target);
+            let entries = purged;
+            tracing::warn!(target, entries, "purged undelivered queue entries");
+        }
+        self.flush().await;
+        (purged, loaded.without(unfinished.into_iter().collect()))
+    }
+
+    /// Removes and counts an entry that is in memory, or that a [`SpillScan`] has returned. Returns
+    /// whether it was still pending.
+    fn purge_entry(&self, state: &mut BacklogState, id: QueueEntryId) -> bool {
+        let is_spilled = state.may_be_spilled(&id);
+        if !is_spilled && !state.is_pending(&id) {
+            return false;
+        }
+        self.remove_entry(state, id);
+        let backlog = state.target(TargetId(id.target));
+        backlog.stats.dropped += 1;
+        if is_spilled {
+            backlog.remove_spilled(&id);
+        }
+        true
+    }
+
     /// Applies an action in those of `slots` that this process has loaded. Also returns the slots
     /// in which it is finished.
     pub(crate) async fn manage(
@@ -70,17 +135,45 @@ impl DurableQueue {
         slot: Slot,
         report: &mut QueueReport,
     ) -> Option<()> {
-        let ids_now = || {
-            let includes_pending = !selection.only_dead_letters && action != QueueAction::Retry;
+        let includes_pending = !selection.only_dead_letters && action != QueueAction::Retry;
+        // The entries in memory, and whether there may be others.
+        let selected_now = || {
             let mut state = self.backlog.state.lock();
-            let ids = state.target(selection.target).ids_in(slot);
-            Vec::from_iter(ids.filter(|id| includes_pending || id.is_dead_letter()))
+            let backlog = state.target(selection.target);
+            let ids = backlog.ids_in(slot);
+            let ids = Vec::from_iter(ids.filter(|id| includes_pending || id.is_dead_letter()));
+            (ids, includes_pending && backlog.has_spill(slot))
         };
-        if ids_now().is_empty() {
+        if selected_now() == (Vec::new(), false) {
             return Some(());
         }
         let _lock = self.rewrite_lock.lock().await;
-        for ids in self.group_for_rewrite(ids_now()) {
+        let (ids, has_spill) = selected_now();
+        self.manage_entries(action, selection, ids, report).await?;
+        if !has_spill {
+            return Some(());
+        }
+        let mut scan = SpillScan::new(self, selection.target, [slot]);
+        while !report.is_truncated()
+            && let Some(page) = Box::pin(scan.next_page()).await
+        {
+            let ids = page.into_keys().collect();
+            self.manage_entries(action, selection, ids, report).await?;
+            self.flush().await;
+        }
+        scan.covers(slot).then_some(())
+    }
+
+    /// Applies an action to those of `ids` that are selected. Returns `None` if it may have missed
+    /// one.
+    async fn manage_entries(
+        &self,
+        action: QueueAction,
+        selection: &QueueSelection,
+        ids: Vec<QueueEntryId>,
+        report: &mut QueueReport,
+    ) -> Option<()> {
+        for ids in self.group_for_rewrite(ids) {
             let (ids, entries) = self.read_selected(ids, selection).await?;
             match action {
                 _ if ids.is_empty() => {}
@@ -91,11 +184,7 @@ impl DurableQueue {
                 QueueAction::Purge => {
                     let mut state = self.backlog.state.lock();
                     for id in ids {
-                        if state.is_pending(&id) {
-                            self.remove_entry(&mut state, id);
-                            state.target(selection.target).stats.dropped += 1;
-                            report.changed += 1;
-                        }
+                        report.changed += u64::from(self.purge_entry(&mut state, id));
                     }
                 }
             }

@@ -14,14 +14,15 @@ use tokio::time::{sleep, timeout};
 use types::{Slot, SlotMask};
 
 use crate::commit::recovery::{WaitFor, recover_key_presuming};
+use crate::namespaces::NamespaceMap;
 use crate::queue::DurableQueue;
 use crate::queue::drives::{
-    BODIES_PER_REQUEST, DRIVE_TIMEOUT, QueueListing, list_entries, read_bodies, remove_entries,
-    write_entries,
+    BODIES_PER_REQUEST, Copies, DRIVE_TIMEOUT, QueueListing, QueueListings, read_bodies,
+    remove_entries, write_entries,
 };
 use crate::set::ErasureSet;
-use crate::set::backlog::decode_body;
 use crate::set::backlog::target::in_slot;
+use crate::set::backlog::{SpillLog, decode_body};
 use crate::set::leaseholder::Lease;
 use crate::set::namespace::Namespace;
 
@@ -53,8 +54,18 @@ impl RepairReport {
     }
 }
 
+/// One listing of a repair, and what it cannot show about spilled entries.
+struct RepairPart {
+    listing: QueueListing,
+    /// The entries that were spilled after the listing had begun.
+    recent: SpillLog,
+    /// The namespaces before the listing began.
+    namespaces: Arc<NamespaceMap>,
+}
+
 impl DurableQueue {
-    /// Loads the slots that this process is granted, and removes delivered entries. Runs forever.
+    /// Loads the slots that this process is granted, removes delivered entries, and loads spilled
+    /// ones. Runs forever.
     pub(super) async fn maintain_namespace(&self, namespace: &Arc<Namespace>) {
         let mut loaded_grants = 0;
         loop {
@@ -68,6 +79,9 @@ impl DurableQueue {
             }
             sleep(POLL_INTERVAL).await;
             self.flush_namespace(namespace).await;
+            if self.namespaces.snapshot().owner.id == namespace.id {
+                self.refill().await;
+            }
         }
     }
 
@@ -94,16 +108,18 @@ impl DurableQueue {
 
     /// Loads the held slots that are not loaded yet. Returns whether none remain.
     async fn load(&self, namespace: &Arc<Namespace>) -> bool {
-        let _lock = self.lock_namespace(namespace).await;
         let mut leases = namespace.leaseholder.leases();
         leases.retain(|lease| self.needs_load(namespace, lease));
-        let count = leases.len();
-        if count == 0 {
-            return true;
+        let mut remaining = leases.len();
+        let mut listings = QueueListings::new(leases);
+        while !listings.leases.is_empty() {
+            let _lock = self.lock_namespace(namespace).await;
+            let listing = listings.next(namespace, DRIVE_TIMEOUT).await;
+            self.load_listed(namespace, &listing).await;
+            let slots = listing.leases.iter().map(|lease| lease.fence.slot);
+            remaining -= slots.filter(|slot| listing.finishes(*slot)).count();
         }
-        let listing = list_entries(namespace, leases, DRIVE_TIMEOUT).await;
-        self.load_listed(namespace, &listing).await;
-        listing.leases.len() == count
+        remaining == 0
     }
 
     fn needs_load(&self, namespace: &Namespace, lease: &Lease) -> bool {
@@ -146,9 +162,11 @@ impl DurableQueue {
             // Otherwise a consumer could find no version, which a later read then completes.
             decide_record(set, id).await;
         }
-        let mut state = self.backlog.state.lock();
-        state.mark_loaded(slot, lease.epoch, set.id);
-        self.backlog.wake.notify_one();
+        if listing.finishes(slot) {
+            let mut state = self.backlog.state.lock();
+            state.mark_loaded(slot, lease.epoch, set.id);
+            self.backlog.wake.notify_one();
+        }
     }
 
     /// Brings the drives of a namespace in line with the backlog, for the slots of `leases`.
@@ -173,34 +191,75 @@ impl DurableQueue {
         }
         report.lacking = leases.iter().map(|lease| (lease.fence.slot, all)).collect();
         report.empty = SlotMask::default();
-        let lock = self.lock_namespace(namespace).await;
-        let listing = list_entries(namespace, leases, REPAIR_TIMEOUT).await;
-        self.load_listed(namespace, &listing).await;
-        let listing = &listing;
-        let repair = |lease: Lease| async move {
-            let result = self
-                .repair_slot(&namespace.set(lease.fence.slot), lease, listing)
-                .await;
-            result.map(|failed| (lease.fence.slot, failed))
-        };
-        let results = stream::iter(listing.leases.clone()).map(repair);
-        let results: Vec<_> = results.buffer_unordered(SLOT_CONCURRENCY).collect().await;
-        for (slot, failed) in results.into_iter().flatten() {
-            let unscanned = all.without(listing.scanned(slot));
-            report.lacking.insert(slot, unscanned.union(failed));
-            let is_needed =
-                |id| !namespace.has_given_up(slot) || self.backlog.state.lock().is_pending(id);
-            if unscanned
-                .intersection(namespace.positions_to_empty(slot))
-                .is_empty()
-                && !in_slot(&listing.entries, slot).any(|(id, _)| is_needed(id))
-            {
-                report.empty.insert(slot);
+        let mut listings = QueueListings::new(leases);
+        // For each slot, the positions that may lack an entry so far, and whether it has an entry.
+        let mut progress = BTreeMap::<Slot, (DriveMask, bool)>::new();
+        while !listings.leases.is_empty() {
+            let lock = self.lock_namespace(namespace).await;
+            let recent = self.backlog.state.lock().log_spills();
+            let part = &RepairPart {
+                recent,
+                namespaces: self.namespaces.snapshot(),
+                listing: listings.next(namespace, REPAIR_TIMEOUT).await,
+            };
+            let listing = &part.listing;
+            self.load_listed(namespace, listing).await;
+            let repair = |lease: Lease| async move {
+                let set = namespace.set(lease.fence.slot);
+                (lease.fence.slot, self.repair_slot(&set, lease, part).await)
+            };
+            let results = stream::iter(listing.leases.clone()).map(repair);
+            let results: Vec<_> = results.buffer_unordered(SLOT_CONCURRENCY).collect().await;
+            for (slot, failed) in results {
+                let Some(failed) = failed else {
+                    listings.leases.retain(|lease| lease.fence.slot != slot);
+                    continue;
+                };
+                let unscanned = all.without(listing.scanned(slot));
+                let is_needed = |id| {
+                    let state = || self.backlog.state.lock();
+                    let is_pending = state().is_pending(id);
+                    !namespace.has_given_up(slot) || is_pending || state().may_be_spilled(id)
+                };
+                let (lacking, may_have_entry) = progress.entry(slot).or_default();
+                *lacking = lacking.union(unscanned).union(failed);
+                *may_have_entry |= !unscanned
+                    .intersection(namespace.positions_to_empty(slot))
+                    .is_empty()
+                    || in_slot(&listing.entries, slot).any(|(id, _)| is_needed(id));
+                if listing.finishes(slot) {
+                    report.lacking.insert(slot, *lacking);
+                    if !*may_have_entry {
+                        report.empty.insert(slot);
+                    }
+                }
             }
+            drop(lock);
+            self.flush_namespace(namespace).await;
         }
-        drop(lock);
-        self.flush_namespace(namespace).await;
         report
+    }
+
+    /// Returns whether a repair must treat a listed entry as pending.
+    fn is_pending_in(
+        &self,
+        set: &ErasureSet,
+        part: &RepairPart,
+        id: &QueueEntryId,
+        copies: Copies,
+    ) -> bool {
+        // The listing may have seen only the first copies of an entry that is moving here.
+        let may_be_arriving =
+            |map: &NamespaceMap| map.owner.id == set.id && map.source(id.change.slot).is_some();
+        let may_be_arriving =
+            may_be_arriving(&part.namespaces) || may_be_arriving(&self.namespaces.snapshot());
+        let state = self.backlog.state.lock();
+        state.is_pending(id)
+            || state.may_be_spilled(id)
+                && !state.is_being_removed(set.id, id)
+                && (part.listing.may_be_pending(set, copies)
+                    || part.recent.lock().contains(id)
+                    || may_be_arriving)
     }
 
     /// Repairs one slot on the scanned drives. Returns those that failed to store an entry, or
@@ -209,26 +268,16 @@ impl DurableQueue {
         &self,
         set: &Arc<ErasureSet>,
         lease: Lease,
-        listing: &QueueListing,
+        part: &RepairPart,
     ) -> Option<DriveMask> {
-        let listed = || in_slot(&listing.entries, lease.fence.slot);
+        let listing = &part.listing;
         // A drive may have acknowledged one of these commits before it was replaced.
-        let decided = async {
-            for (id, _) in listed() {
-                while set.leaseholder.is_in_flight(lease, id.change.seq) {
-                    sleep(COMMIT_POLL_INTERVAL).await;
-                }
-            }
-        };
-        timeout(REPAIR_TIMEOUT, decided).await.ok()?;
-        // The wait also ends if the lease is released, but such a commit can still succeed.
-        let current = set.leaseholder.lease(lease.fence.slot).ok();
-        current.filter(|current| current.epoch == lease.epoch)?;
+        wait_for_commits(set, lease, listing).await?;
         let mut incomplete = Vec::new();
         let mut outgoing = Vec::new();
         let mut lacking = DriveMask::NONE;
-        for (id, copies) in listed() {
-            if self.backlog.state.lock().is_pending(id) {
+        for (id, copies) in in_slot(&listing.entries, lease.fence.slot) {
+            if self.is_pending_in(set, part, id, *copies) {
                 let missing = listing.scanned(set.slot).without(copies.drives);
                 if !Arc::ptr_eq(&self.namespaces_of(id).last()?, &set.namespace) {
                     outgoing.push(*id);
@@ -258,11 +307,11 @@ impl DurableQueue {
         is_current.then_some(lacking.without(copied))
     }
 
-    /// Removes an entry from a set if the backlog proves that it is not pending.
+    /// Removes an entry that is not spilled from a set, if the backlog proves that it is not pending.
     fn remove_if_obsolete(&self, set: &ErasureSet, lease: Lease, id: QueueEntryId) {
         let mut state = self.backlog.state.lock();
         if state.is_current(id.change.slot, lease.epoch)
-            && self.is_key_loaded(&state, &id)
+            && self.is_slot_loaded(&state, id.change.slot)
             && !state.is_pending(&id)
         {
             state.remove_later(set.id, id);
@@ -289,7 +338,12 @@ impl DurableQueue {
             let copied = copy_entries(source, ids, home, home_lease, all).await?;
             for id in ids {
                 // It may have been delivered, and removed from its home, before it arrived.
-                self.remove_if_obsolete(home, lease, *id);
+                let state = self.backlog.state.lock();
+                let is_spilled = state.may_be_spilled(id) && !state.is_being_removed(source.id, id);
+                drop(state);
+                if !is_spilled {
+                    self.remove_if_obsolete(home, lease, *id);
+                }
             }
             (copied.len() >= home.standard.write_quorum_min()).then_some(())?;
             let removal = QueueWrite {
@@ -307,6 +361,26 @@ impl DurableQueue {
         }
         Some(())
     }
+}
+
+/// Waits until the commits of a slot's listed entries are decided. Returns `None` if that takes too
+/// long, or if the lease has ended.
+pub(super) async fn wait_for_commits(
+    set: &ErasureSet,
+    lease: Lease,
+    listing: &QueueListing,
+) -> Option<()> {
+    let decided = async {
+        for (id, _) in in_slot(&listing.entries, lease.fence.slot) {
+            while set.leaseholder.is_in_flight(lease, id.change.seq) {
+                sleep(COMMIT_POLL_INTERVAL).await;
+            }
+        }
+    };
+    timeout(REPAIR_TIMEOUT, decided).await.ok()?;
+    // The wait also ends if the lease is released, but such a commit can still succeed.
+    let current = set.leaseholder.lease(lease.fence.slot).ok()?;
+    (current.epoch == lease.epoch).then_some(())
 }
 
 /// Copies entries to some drives of a set, and returns those that stored them. Returns `None` if an
@@ -333,7 +407,7 @@ async fn copy_entries(
 
 /// Completes or voids the record of an entry, with a recovery read of all online drives. Returns
 /// whether the result is final.
-async fn decide_record(set: &Arc<ErasureSet>, id: QueueEntryId) -> bool {
+pub(super) async fn decide_record(set: &Arc<ErasureSet>, id: QueueEntryId) -> bool {
     let mut bodies = BTreeMap::new();
     read_bodies(set, &[id], &mut bodies).await;
     let Some((record_key, _)) = bodies.get(&id).and_then(decode_body) else {

@@ -1,18 +1,20 @@
 //! The pending queue entries of the slots that this process holds. All sets share one backlog.
 //!
 //! The drives are the durable copy. The backlog of a slot starts empty under each lease, and is
-//! complete for a set once that set has been loaded.
+//! complete for a set once that set has been loaded. Beyond a window, entries are *spilled*: only
+//! their number and a filter of their keys stay in memory.
 
 mod dead_letters;
 mod owners;
+mod spill;
 pub(crate) mod target;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
+use std::sync::{Arc, Weak};
 
 use bytes::Bytes;
-use drive::{QueueEntryId, RecordKey};
+use drive::{QueueEntryId, QueueEntryKind, RecordKey};
 use parking_lot::Mutex;
 use placement::Location;
 use tokio::sync::Notify;
@@ -22,8 +24,10 @@ use crate::protocol::queue::{QueueRules, TargetId};
 use crate::set::backlog::target::TargetBacklog;
 use crate::set::namespace::Namespace;
 
+/// The entries that have been spilled since [`BacklogState::log_spills`] was called.
+pub(crate) type SpillLog = Arc<Mutex<BTreeSet<QueueEntryId>>>;
+
 /// The queue state of a store.
-#[derive(Default)]
 pub(crate) struct Backlog {
     pub(crate) state: Mutex<BacklogState>,
     /// Notified when a delivery may be able to start.
@@ -37,12 +41,16 @@ pub(crate) struct Backlog {
 /// The mutable part of a [`Backlog`].
 #[derive(Default)]
 pub(crate) struct BacklogState {
+    window_len: usize,
     slots: BTreeMap<Slot, SlotLoad>,
     pub(crate) targets: BTreeMap<TargetId, TargetBacklog>,
     /// By set number, the entries that are still to be removed from the drives.
     pub(crate) removals: BTreeMap<u16, BTreeSet<QueueEntryId>>,
     /// The pending entries that are due to become dead letters.
     pub(crate) refused: BTreeSet<QueueEntryId>,
+    /// The numbers of the drives that are nearly full.
+    pub(crate) nearly_full: BTreeSet<u16>,
+    spill_logs: Vec<Weak<Mutex<BTreeSet<QueueEntryId>>>>,
 }
 
 /// The lease under which a slot's entries are known.
@@ -55,6 +63,18 @@ struct SlotLoad {
 }
 
 impl Backlog {
+    pub(crate) fn new(rules: Vec<Arc<dyn QueueRules>>, window_len: usize) -> Self {
+        Self {
+            state: Mutex::new(BacklogState {
+                window_len,
+                ..BacklogState::default()
+            }),
+            wake: Notify::new(),
+            rules,
+            grants: AtomicU64::new(0),
+        }
+    }
+
     /// Returns the rules that are interested in the changes of a bucket.
     pub(crate) fn rules_for(&self, bucket: BucketId) -> Vec<&dyn QueueRules> {
         let rules = self.rules.iter().map(Arc::as_ref);
@@ -99,12 +119,41 @@ impl BacklogState {
         self.slots.get(&slot).map(|load| load.epoch)
     }
 
-    /// Returns whether a key has more than `count` pending entries for a target.
+    /// Returns whether a key has more than `count` pending entries in memory for a target.
     pub(crate) fn has_more_than(&self, count: usize, target: TargetId, key: &Location) -> bool {
         let key = (key.slot, key.key_hash());
         self.targets
             .get(&target)
             .is_some_and(|backlog| backlog.entries_of(key).nth(count).is_some())
+    }
+
+    /// Returns `false` only if a key has no spilled entry for a target.
+    pub(crate) fn may_have_spilled(&self, target: TargetId, key: &Location) -> bool {
+        let backlog = self.targets.get(&target);
+        backlog.is_some_and(|backlog| backlog.may_have_spilled((key.slot, key.key_hash())))
+    }
+
+    /// Returns whether a key that has an entry in memory for a target also has spilled ones.
+    pub(crate) fn continues_on_drives(&self, target: TargetId, key: &Location) -> bool {
+        let backlog = self.targets.get(&target);
+        backlog.is_some_and(|backlog| backlog.continues_on_drives((key.slot, key.key_hash())))
+    }
+
+    /// Returns whether an entry is not in memory, and may be pending nevertheless.
+    pub(crate) fn may_be_spilled(&self, id: &QueueEntryId) -> bool {
+        let key = (id.change.slot, id.change.key_hash);
+        let backlog = self.targets.get(&TargetId(id.target));
+        id.kind != QueueEntryKind::OverflowMarker
+            && !id.is_dead_letter()
+            && backlog.is_some_and(|backlog| backlog.may_have_spilled(key) && !backlog.contains(id))
+    }
+
+    /// Starts a log of the entries that are spilled. It ends when the result is dropped.
+    pub(crate) fn log_spills(&mut self) -> SpillLog {
+        let log = SpillLog::default();
+        self.spill_logs.retain(|log| log.strong_count() > 0);
+        self.spill_logs.push(Arc::downgrade(&log));
+        log
     }
 
     /// Returns whether a key has a dead letter for a target.
@@ -133,16 +182,21 @@ impl BacklogState {
     /// the next one finds the entry on the drives.
     pub(crate) fn insert(&mut self, epoch: Epoch, id: QueueEntryId, body: Option<Bytes>) {
         if self.is_current(id.change.slot, epoch) {
-            self.target(TargetId(id.target)).insert(id, body);
+            let spilled = self.target(TargetId(id.target)).insert(id, body);
+            let logs = self.spill_logs.iter().filter(|_| !spilled.is_empty());
+            for log in logs.filter_map(Weak::upgrade) {
+                log.lock().extend(&spilled);
+            }
         }
     }
 
     /// Returns the backlog of a target, which is created if necessary.
     pub(crate) fn target(&mut self, target: TargetId) -> &mut TargetBacklog {
-        self.targets.entry(target).or_default()
+        let new = || TargetBacklog::new(self.window_len);
+        self.targets.entry(target).or_insert_with(new)
     }
 
-    /// Returns whether an entry is waiting, in flight or a dead letter.
+    /// Returns whether an entry is in memory: waiting, in flight or a dead letter.
     pub(crate) fn is_pending(&self, id: &QueueEntryId) -> bool {
         let target = self.targets.get(&TargetId(id.target));
         target.is_some_and(|target| target.contains(id))

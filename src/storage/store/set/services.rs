@@ -15,6 +15,9 @@ use crate::set::lifecycle_source::LifecycleSource;
 /// The default of [`StoreServices::history_window_len`].
 pub const HISTORY_WINDOW_LEN: usize = 256;
 
+/// The default of [`StoreServices::queue_window_len`].
+pub const QUEUE_WINDOW_LEN: usize = 32 << 10;
+
 /// The dependencies of a store. They apply from its first request on, and never change.
 ///
 /// There are no defaults outside tests, so that object lock or the queue cannot be left out.
@@ -41,6 +44,9 @@ pub struct StoreServices {
     pub lifecycle: Arc<dyn LifecycleSource>,
     /// Select the queue entries of each change. If empty, heal and namespace moves ignore the queue.
     pub queue_rules: Vec<Arc<dyn QueueRules>>,
+    /// How many pending queue entries a lone owner has in memory for one target. Only tests deviate
+    /// from [`QUEUE_WINDOW_LEN`].
+    pub queue_window_len: usize,
     /// Receives each finished heal attempt.
     pub heal_observer: HealObserver,
 }

@@ -1,6 +1,6 @@
 //! [`Queue`]: the entry points of the durable queue.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -49,6 +49,20 @@ impl<'a> Queue<'a> {
         backlog.wake.notify_one();
     }
 
+    /// Sets the numbers of the drives that are nearly full, on which
+    /// [`BacklogLimit::only_if_nearly_full`](crate::BacklogLimit::only_if_nearly_full) depends.
+    pub fn set_nearly_full_drives(self, drives: BTreeSet<u16>) {
+        self.store.queue.backlog.state.lock().nearly_full = drives;
+    }
+
+    /// Returns whether a drive that stores entries is nearly full.
+    pub fn has_nearly_full_drive(self) -> bool {
+        let drives = self.store.queue.backlog.state.lock().nearly_full.clone();
+        let table = self.store.namespaces.snapshot().owner.rows.table();
+        let mut members = table.rows.iter().flat_map(|(row, _)| row.members.iter());
+        members.any(|member| drives.contains(&member.number))
+    }
+
     /// Delivers this node's dead letters of a target now, if its consumer
     /// [retries them](QueueConsumer::retries_dead_letters).
     pub fn retry_dead_letters(self, target: TargetId) {
@@ -92,7 +106,9 @@ impl<'a> Queue<'a> {
             let state = self.store.queue.backlog.state.lock();
             // The end of the lease removes all entries from this node's backlog.
             let has_more_than = |count| state.has_more_than(count, target, &location);
-            Ok(if entry.is_dead_letter {
+            Ok(if state.continues_on_drives(target, &location) {
+                false
+            } else if entry.is_dead_letter {
                 state.has_dead_letter(target, &location) && !has_more_than(0)
             } else {
                 has_more_than(0) && !has_more_than(1)
@@ -134,10 +150,11 @@ impl<'a> Queue<'a> {
             {
                 return Ok(0);
             }
-            let deadline = Instant::now() + PURGE_TIMEOUT;
+            let mut deadline = Instant::now() + PURGE_TIMEOUT;
             let mut total = 0;
             let mut purged_slots = SlotMask::default();
             loop {
+                let purged_before = purged_slots;
                 let remote = self.broadcast(ForwardedRequest::PurgeQueue(target));
                 let ((entries, slots), remote) =
                     join(self.store.queue.purge(target, false), remote).await;
@@ -152,7 +169,9 @@ impl<'a> Queue<'a> {
                 if purged_slots.is_all() {
                     return Ok(total);
                 }
-                if Instant::now() > deadline {
+                if purged_slots != purged_before {
+                    deadline = Instant::now() + PURGE_TIMEOUT;
+                } else if Instant::now() > deadline {
                     return Err(Error::Unavailable(Cause::QueueNotLoaded));
                 }
                 sleep(PURGE_RETRY_DELAY).await;

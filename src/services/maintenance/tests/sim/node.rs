@@ -109,6 +109,7 @@ impl Node {
             bucket_state: Arc::new(maintenance::ClusterBucketState::new(&cluster_state)),
             clock: Arc::new(SimClock::new(world, local)),
             queue_rules: Vec::from_iter(world.plan.queue.then(|| Arc::clone(&world.queue) as _)),
+            queue_window_len: crate::queue::window_len(world.plan.seed),
             ..StoreServices::fixture()
         };
         let store = Arc::new(Store::new(config, services));

@@ -63,6 +63,7 @@ impl QueueRules for QueueOracle {
             payload: events.len().to_string().into(),
             limit: BacklogLimit {
                 entries_max: u64::MAX,
+                only_if_nearly_full: false,
                 when_full: WhenFull::Refuse,
             },
         };
@@ -147,6 +148,15 @@ impl QueueConsumer for SimTarget {
             self.net.wait_runnable(self.local).await;
             entries.iter().map(|entry| self.receive(entry)).collect()
         })
+    }
+}
+
+/// Returns how many entries a leaseholder keeps in memory. With half of the seeds, most are spilled.
+pub(crate) fn window_len(seed: u64) -> usize {
+    if seed.count_ones().is_multiple_of(2) {
+        16
+    } else {
+        store::QUEUE_WINDOW_LEN
     }
 }
 

@@ -18,20 +18,27 @@ const SMALL_OWNER_DIVISOR: u64 = 10;
 /// The number of entries of one owner.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct OwnerUsage {
-    pending: u64,
+    /// The pending entries in memory.
+    pub(super) loaded: u64,
+    /// The pending entries that are only on the drives.
+    spilled: u64,
     pub(crate) dead_letters: u64,
 }
 
 impl OwnerUsage {
+    pub(super) fn pending(self) -> u64 {
+        self.loaded + self.spilled
+    }
+
     fn total(self) -> u64 {
-        self.pending + self.dead_letters
+        self.pending() + self.dead_letters
     }
 
     fn counter_for(&mut self, id: &QueueEntryId) -> &mut u64 {
         if id.is_dead_letter() {
             &mut self.dead_letters
         } else {
-            &mut self.pending
+            &mut self.loaded
         }
     }
 }
@@ -59,6 +66,37 @@ impl OwnerCounts {
         }
     }
 
+    pub(super) fn add_spilled(&mut self, owner: u64, count: u64) {
+        self.by_owner.entry(owner).or_default().spilled += count;
+        self.total += count;
+    }
+
+    pub(super) fn remove_spilled(&mut self, owner: u64, count: u64) {
+        if let Some(usage) = self.by_owner.get_mut(&owner) {
+            usage.spilled -= count;
+            self.total -= count;
+            if usage.total() == 0 {
+                self.by_owner.remove(&owner);
+            }
+        }
+    }
+
+    /// Returns the number of owners.
+    pub(super) fn len(&self) -> usize {
+        self.by_owner.len()
+    }
+
+    /// Returns the number of pending entries and dead letters.
+    pub(super) fn total(&self) -> u64 {
+        self.total
+    }
+
+    /// Returns the owners that have spilled entries.
+    pub(super) fn with_spilled(&self) -> impl Iterator<Item = (u64, OwnerUsage)> {
+        let owners = self.by_owner.iter().map(|(owner, usage)| (*owner, *usage));
+        owners.filter(|(_, usage)| usage.spilled > 0)
+    }
+
     pub(crate) fn usage_of(&self, owner: u64) -> OwnerUsage {
         self.by_owner.get(&owner).copied().unwrap_or_default()
     }
@@ -67,7 +105,7 @@ impl OwnerCounts {
     pub(super) fn pending_max(&self) -> u64 {
         self.by_owner
             .values()
-            .map(|usage| usage.pending)
+            .map(|usage| usage.pending())
             .max()
             .unwrap_or(0)
     }
@@ -93,7 +131,7 @@ impl OwnerCounts {
             bound(SHARED_FACTOR)
         };
         // Comparing the total first avoids a visit to each owner.
-        usage.pending < bound(1) && (self.total < shared_max || self.shared() < shared_max)
+        usage.pending() < bound(1) && (self.total < shared_max || self.shared() < shared_max)
     }
 }
 
@@ -156,7 +194,7 @@ mod tests {
         while counts.has_room(owner, limit, false) {
             counts.add(&id);
         }
-        counts.usage_of(owner).pending
+        counts.usage_of(owner).pending()
     }
 
     #[test]

@@ -1,5 +1,7 @@
 //! The backlog of one target, and the schedule of its deliveries.
 
+pub(crate) mod window;
+
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -14,6 +16,7 @@ use types::{Slot, Timestamp};
 use crate::protocol::queue::{DeliveryLimits, QueueConsumer, TargetStats};
 use crate::set::backlog::dead_letters::DeadLetters;
 use crate::set::backlog::owners::{OwnerCounts, RoundRobin};
+use crate::set::backlog::spill::SlotSpill;
 
 /// The total size of the bodies that stay in memory. Others are read from a drive for delivery.
 const CACHED_BYTES_MAX: usize = 16 << 20;
@@ -41,6 +44,8 @@ pub(crate) struct PendingEntry {
     pub(crate) attempts: u32,
     /// How many of those attempts the target refused.
     refusals: u32,
+    /// Whether a scan found it. It may then have been delivered already, and vanish.
+    pub(crate) is_scanned: bool,
 }
 
 /// Decreases a count, and removes it at zero.
@@ -82,7 +87,11 @@ impl Pause {
 /// The pending entries of one target.
 #[derive(Default)]
 pub(crate) struct TargetBacklog {
+    /// How many entries a lone owner may have in `entries`.
+    window_len: usize,
     entries: BTreeMap<QueueEntryId, PendingEntry>,
+    /// The other pending entries.
+    spills: BTreeMap<Slot, SlotSpill>,
     markers: BTreeMap<QueueEntryId, OverflowMarker>,
     /// The number of entries by the second in which they were queued.
     by_second: BTreeMap<u64, u64>,
@@ -105,12 +114,19 @@ pub(crate) struct TargetBacklog {
 }
 
 impl TargetBacklog {
-    /// Returns the number of entries, without overflow markers and dead letters.
-    pub(crate) fn len(&self) -> u64 {
-        self.entries.len() as u64
+    pub(super) fn new(window_len: usize) -> Self {
+        Self {
+            window_len,
+            ..Self::default()
+        }
     }
 
-    /// Returns the IDs of a slot's pending entries and dead letters.
+    /// Returns the number of pending entries, including spilled ones.
+    pub(crate) fn len(&self) -> u64 {
+        self.owners.total() - self.dead_letters.len()
+    }
+
+    /// Returns the IDs of a slot's pending entries in memory, and of its dead letters.
     pub(crate) fn ids_in(&self, slot: Slot) -> impl Iterator<Item = QueueEntryId> {
         in_slot(&self.entries, slot)
             .map(|(id, _)| id)
@@ -132,7 +148,7 @@ impl TargetBacklog {
             || self.dead_letters.contains(id)
     }
 
-    /// Returns the IDs of all entries and dead letters, with or without the overflow markers.
+    /// Returns the IDs of the entries in memory and the dead letters, with or without the overflow markers.
     pub(crate) fn ids(&self, with_markers: bool) -> Vec<QueueEntryId> {
         let markers = self.markers.keys().filter(|_| with_markers);
         self.entries
@@ -146,6 +162,7 @@ impl TargetBacklog {
     /// Returns whether there are no entries, dead letters, markers or running deliveries.
     pub(crate) fn is_idle(&self) -> bool {
         self.entries.is_empty()
+            && self.spills.is_empty()
             && self.markers.is_empty()
             && self.dead_letters.len() == 0
             && self.calls == 0
@@ -153,7 +170,9 @@ impl TargetBacklog {
 
     /// Returns the statistics, without the target's ID and name.
     pub(crate) fn snapshot(&self) -> TargetStats {
-        let oldest = self.by_second.keys().next();
+        let spilled = self.spills.values().filter_map(SlotSpill::oldest);
+        let spilled = spilled.map(|time| time.as_millis() / 1000);
+        let oldest = spilled.chain(self.by_second.keys().next().copied()).min();
         TargetStats {
             pending: self.len(),
             owner_pending_max: self.owners.pending_max(),
@@ -165,8 +184,9 @@ impl TargetBacklog {
         }
     }
 
-    /// Adds an entry or marker. It has no body if it was found by a scan.
-    pub(super) fn insert(&mut self, id: QueueEntryId, body: Option<Bytes>) {
+    /// Adds an entry or marker. It has no body if it was found by a load. Returns the entries
+    /// that were spilled.
+    pub(super) fn insert(&mut self, id: QueueEntryId, body: Option<Bytes>) -> Vec<QueueEntryId> {
         if id.kind == QueueEntryKind::OverflowMarker {
             self.markers.entry(id).or_default().is_loaded |= body.is_none();
         } else if id.is_dead_letter() {
@@ -178,19 +198,35 @@ impl TargetBacklog {
                 }
             }
         } else if !self.entries.contains_key(&id) {
-            self.owners.add(&id);
-            let body = body.filter(|body| self.cached_bytes + body.len() <= CACHED_BYTES_MAX);
-            self.cached_bytes += body.as_ref().map_or(0, Bytes::len);
-            let entry = PendingEntry {
-                body,
-                attempts: 0,
-                refusals: 0,
-            };
-            self.entries.insert(id, entry);
-            let second = id.queued_at.as_millis() / 1000;
-            *self.by_second.entry(second).or_default() += 1;
-            self.schedule(key_of(&id));
+            let is_found = body.is_none();
+            let spilled = self.admit(id, body);
+            if let Some(spill) = self.spills.get_mut(&id.change.slot) {
+                // A load may be repeated, or find an entry in two namespaces.
+                spill.is_estimate |= is_found && !spilled.is_empty();
+            }
+            return spilled;
         }
+        Vec::new()
+    }
+
+    /// Adds a pending entry to memory.
+    fn load(&mut self, id: QueueEntryId, body: Option<Bytes>) {
+        if self.entries.contains_key(&id) {
+            return;
+        }
+        self.owners.add(&id);
+        let is_scanned = body.is_none();
+        let body = body.filter(|body| self.cached_bytes + body.len() <= CACHED_BYTES_MAX);
+        self.cached_bytes += body.as_ref().map_or(0, Bytes::len);
+        let entry = PendingEntry {
+            body,
+            is_scanned,
+            ..PendingEntry::default()
+        };
+        self.entries.insert(id, entry);
+        let second = id.queued_at.as_millis() / 1000;
+        *self.by_second.entry(second).or_default() += 1;
+        self.schedule(key_of(&id));
     }
 
     /// Removes an entry or marker from memory.
@@ -205,9 +241,16 @@ impl TargetBacklog {
         self.cached_bytes -= entry.body.map_or(0, |body| body.len());
         decrement(&mut self.by_second, id.queued_at.as_millis() / 1000);
         self.owners.remove(id);
+        if self.has_spill(id.change.slot)
+            && self.entries_of(key_of(id)).next().is_none()
+            && let Some(spill) = self.spills.get_mut(&id.change.slot)
+        {
+            spill.mark_drained(id.change.key_hash);
+        }
     }
 
     pub(super) fn forget_slot(&mut self, slot: Slot) {
+        self.forget_spill(slot);
         let ids = self.ids_in(slot);
         let markers = in_slot(&self.markers, slot).map(|(id, _)| *id);
         let ids: Vec<_> = ids.chain(markers).collect();

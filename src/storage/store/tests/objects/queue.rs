@@ -1,5 +1,7 @@
 //! The durable queue: delivery, order, limits, and the faults that entries must survive.
 
+mod spill;
+
 use std::ops::Deref;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -37,7 +39,7 @@ const QUEUE_FULL: Error = Error::Unavailable(Cause::QueueFull);
 ///
 /// Delivery returns `Retry` for the key `poison` and `Rejected` for `invalid`. For the key `slow`,
 /// it takes an hour. Empty objects in `bad/` are refused. The directory of a key stands for both
-/// its owner and its bucket name.
+/// its bucket name and, without a principal, its owner.
 struct Target {
     id: TargetId,
     limit: BacklogLimit,
@@ -64,6 +66,7 @@ impl Target {
             id: TargetId::from_name(name),
             limit: BacklogLimit {
                 entries_max,
+                only_if_nearly_full: false,
                 when_full,
             },
             is_up: is_up.into(),
@@ -135,11 +138,11 @@ impl QueueRules for Target {
         let event = format!("{kind:?} {key} {size} {principal}");
         // Padded, so that a few hundred entries exceed the cache.
         let width = if key.starts_with("big") { 60_000 } else { 0 };
+        let owner = Some(principal.as_str()).filter(|name| !name.is_empty());
+        let owner = owner.or(key.split_once('/').map(|(owner, _)| owner));
         vec![NewEntry {
             target: self.id,
-            owner: key
-                .split_once('/')
-                .map(|(owner, _)| TargetId::from_name(owner).0),
+            owner: owner.map(|owner| TargetId::from_name(owner).0),
             payload: [event.as_bytes(), &vec![b' '; width]].concat().into(),
             limit: self.limit,
         }]
