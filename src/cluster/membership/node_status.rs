@@ -66,6 +66,9 @@ pub struct NodeStatus {
     pub node_ca: u64,
     /// The health of the objects in its slots.
     pub heal: NodeHealStatus,
+    /// Its input to the health function. `None` while it starts, and from release 0.1.0.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub report: Option<health::NodeReport>,
 }
 
 /// The result of a node's heal scans.

@@ -17,7 +17,7 @@ pub enum Blocker {
     RaftMajority(String),
     /// An erasure set needs the next node.
     #[error(
-        "waiting until all objects stay readable and writable without {0}; check for offline or healing drives"
+        "waiting until all objects stay readable and writable without {0}; check for offline or healing drives with `sarsen doctor`"
     )]
     ErasureSets(String),
     /// A node is still healing its keys.

@@ -18,6 +18,7 @@ use admin_types::events::TargetStatus;
 use admin_types::iam::PublicAccess;
 use admin_types::jobs::JobKind;
 use drive::{NEARLY_FULL_PERCENT, Status};
+use health::Uncertainty;
 use membership::NodeHealStatus;
 use server_node::node_facts::NodeFacts;
 
@@ -259,8 +260,15 @@ fn check_redundancy(facts: &Facts, findings: &mut Findings) {
         let message = "objects have no parity, and so no protection against a drive failure";
         findings.add(Check::NoParity, "", message);
     }
-    if let Some(warning) = facts.layout_warning {
-        findings.add(Check::NoNodeTolerance, "", strip_remedy(warning));
+    if let Some(risk) = facts.node_risk {
+        findings.add(Check::NoNodeTolerance, "", strip_remedy(&risk.to_string()));
+    }
+    if let Some(uncertainty) = facts.uncertainty {
+        let check = match uncertainty {
+            Uncertainty::Parity => Check::CheckIncomplete,
+            Uncertainty::Shards => Check::ObjectsDegraded,
+        };
+        findings.add(check, "objects", uncertainty.to_string());
     }
 }
 

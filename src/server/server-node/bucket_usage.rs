@@ -5,6 +5,7 @@ mod collector;
 mod drives;
 mod groups;
 mod slot_bytes;
+mod stored_parity;
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
@@ -21,6 +22,8 @@ use s3_api::ScannedUsage;
 use serde::{Deserialize, Serialize};
 use server_telemetry::metrics::{BucketMetrics, Usage};
 pub use slot_bytes::{UnknownSlotUsage, bytes_per_position};
+pub(crate) use stored_parity::CommittedParities;
+pub use stored_parity::{StoredParity, track_stored_parity};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 use types::{BucketId, BucketUsage, NodeId, QuotaCharge, Timestamp};
@@ -52,7 +55,7 @@ pub struct UsageSnapshot {
     /// By bucket ID: overhead bytes and charged objects, as in [`UsageCounters`].
     charges: Shared<BTreeMap<u64, [u64; 2]>>,
     /// The lowest parity of any object version.
-    pub(crate) lowest_parity: Option<u32>,
+    lowest_parity: Option<u32>,
     /// The open multipart uploads in all buckets. Zero until the first count.
     #[serde(skip)]
     pub uploads: u64,
@@ -297,7 +300,8 @@ pub fn follow_leader(
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let has_quota = |state: &State| state.buckets.find(IndexKey::HasQuota).next().is_some();
-        let mut due = Instant::now();
+        let started = Instant::now();
+        let mut due = started;
         loop {
             let leader = cluster_state
                 .leader()
@@ -305,13 +309,16 @@ pub fn follow_leader(
             if let Some(leader) =
                 leader.filter(|_| due <= Instant::now() || has_quota(&cluster_state.view()))
             {
-                due = Instant::now() + METRICS_FETCH_INTERVAL;
                 let known = sender.borrow().clone();
                 let fetched = known.fetch(&admin_client, NodeId::new(leader)).await;
                 sender.send_if_modified(|known| {
                     let newer = fetched.filter(|fetched| fetched.is_newer_than(known));
                     newer.map(|newer| *known = newer).is_some()
                 });
+                // The health of this node is uncertain until a count has covered its start.
+                if sender.borrow().until >= Some(started) {
+                    due = Instant::now() + METRICS_FETCH_INTERVAL;
+                }
             }
             sleep(QUOTA_FETCH_INTERVAL).await;
         }

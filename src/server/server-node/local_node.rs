@@ -1,24 +1,23 @@
 //! The running node, as seen by health probes, metrics and admin requests.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use admin_types::advisor::Check;
 use admin_types::events::TargetStatus;
 use auth::Session;
-use cluster_state::{ClusterState, Credential, Lease};
+use cluster_state::{ClusterState, Credential};
 use drive::{Drive, Status};
 use futures_util::future::{BoxFuture, join_all};
+use health::{NodeReport, StopBlocker};
 use http::HeaderMap;
 use iam::Iam;
 use kms::Keyring;
 use maintenance::MaintenanceStats;
 use membership::{Member, Membership, NodeDriveStatus, NodeHealStatus};
 use parking_lot::Mutex;
-use placement::ConfiguredParity;
-use proto::admin::{CanSpareRequest, LockedKey};
+use proto::admin::LockedKey;
 use s3_api::{IgnoredAcls, Quotas};
 use server_host::metrics::{HostDriveMetrics, HostMetrics};
 use server_host::profile::Profiler;
@@ -26,7 +25,7 @@ use server_host::shutdown::ServiceControl;
 use server_host::{device_counters, host_metrics};
 use server_http::listen::{Caller, to_client_connection};
 use server_http::tls::Certificates;
-use server_telemetry::health::{HealthView, Phase, RaftMargin, WriteBlocker};
+use server_telemetry::health::HealthView;
 use server_telemetry::metrics::{
     DriveSnapshot, EventSnapshot, HealSnapshot, LayoutSnapshot, MetricsSnapshot, PeerSnapshot,
     SampleBuffer, ScanProgress, StateUsage,
@@ -34,10 +33,8 @@ use server_telemetry::metrics::{
 use server_telemetry::router::MonitoredNode;
 use store::Store;
 use tokio::sync::watch;
-use tokio::time::{sleep, timeout};
-use types::NodeId;
 
-use crate::bucket_usage::UsageSnapshot;
+use crate::bucket_usage::{StoredParity, UsageSnapshot};
 use crate::cluster::ServingStatus;
 use crate::cluster::node_ca::CaManager;
 use crate::drives::discovery::Topology;
@@ -45,18 +42,12 @@ use crate::drives::drive_handle::{DriveHandle, is_online};
 use crate::drives::layout_view::LayoutView;
 use crate::drives::sharing::{SpaceShare, space_shares};
 use crate::drives::status::drive_report;
-use crate::fault_tolerance::has_raft_drives;
 use crate::heal_jobs::HealJobs;
 use crate::node_admin_client::NodeAdminClient;
+use crate::node_health::ReportCache;
 use crate::rebuild::scan_progress;
 use crate::root_credential::mismatch_reason;
 use crate::streaming::EventSources;
-
-/// Time limit for a peer to report whether it depends on this node.
-const CAN_SPARE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The longest that a stopping node waits for healing.
-const SHUTDOWN_HEAL_TIMEOUT: Duration = Duration::from_secs(10);
-const HEAL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The outcome of applying this node's setup file.
 pub struct SetupStatus {
@@ -110,6 +101,10 @@ pub struct LocalNode {
     pub maintenance: Arc<MaintenanceStats>,
     /// The latest bucket usage, summed here or fetched from the leader.
     pub usage: watch::Receiver<UsageSnapshot>,
+    /// The parity that the usage omits.
+    pub stored_parity: StoredParity,
+    /// Keeps the health probes cheap.
+    pub report_cache: ReportCache,
     /// Enforces the bucket quotas.
     pub quotas: Arc<Quotas>,
     /// The buckets in which a public ACL had no effect.
@@ -134,12 +129,6 @@ pub struct LocalNode {
     pub sources: Arc<EventSources>,
     /// `None` in a single-node deployment.
     pub admin_client: Option<NodeAdminClient>,
-}
-
-/// Returns the start ID of each live node.
-fn live_processes(members: &Membership) -> BTreeMap<u64, u64> {
-    let process = |member: Member| (member.node.as_u64(), member.incarnation.as_u64());
-    members.live_members().map(process).collect()
 }
 
 /// Returns the drive reports of all live nodes.
@@ -178,7 +167,7 @@ impl LocalNode {
     pub(crate) fn is_healed(&self, peers: &[Member]) -> bool {
         self.is_locally_healed()
             && !peers.iter().any(|peer| peer.status.heal.degraded)
-            && self.health().healing_drives == 0
+            && self.health().cluster.healing_drives == 0
     }
 
     /// Returns local heal counters and the cluster-wide backlog. A scraper may query any node, and
@@ -407,133 +396,19 @@ impl LocalNode {
             .filter(|node| !self.cluster_state.is_absent(node.as_u64()))
             .count()
     }
-
-    /// Returns whether this node could read and write without `node`: enough drives would remain,
-    /// and enough shards of every object committed here.
-    pub fn can_spare(&self, node: NodeId) -> bool {
-        let is_on_node = |drive: u16| {
-            let handle = self.topology.drive(drive);
-            handle.is_some_and(|handle| handle.node() == node)
-        };
-        self.health_for(node).can_spare_node() && !self.store.healer().depends_on_drives(is_on_node)
-    }
-
-    /// Delays shutdown, for up to `wait`, until healing has written the shards that peers need to
-    /// do without this node. Does not wait if too few drives would remain anyway.
-    pub fn wait_until_unneeded(&self, wait: Duration) -> BoxFuture<'_, ()> {
-        Box::pin(async move {
-            let waiting = async {
-                while self.health().can_spare_node()
-                    && (self.store.healer().has_under_replicated() || self.is_needed().await)
-                {
-                    sleep(HEAL_POLL_INTERVAL).await;
-                }
-            };
-            if timeout(wait.min(SHUTDOWN_HEAL_TIMEOUT), waiting)
-                .await
-                .is_err()
-            {
-                tracing::warn!(
-                    "stopping before healing is complete; some objects may be unavailable until \
-                     this node is back"
-                );
-            }
-        })
-    }
-
-    /// Whether every slot is leased to a live process.
-    pub(crate) fn all_slots_leased(&self) -> bool {
-        self.admin_client.as_ref().is_none_or(|admin_client| {
-            let live = live_processes(admin_client.members());
-            let is_held = |lease: &Lease| live.get(&lease.node) == Some(&lease.incarnation);
-            self.cluster_state.view().leases.iter().all(is_held)
-        })
-    }
-
-    /// Returns whether the Raft majority would survive without `node`.
-    fn raft_margin(&self, members: &Membership, node: NodeId) -> RaftMargin {
-        let voters = self.cluster_state.voters();
-        let with_drives = members
-            .live_members()
-            .filter(|member| !member.status.lacks_drives);
-        let with_drives: BTreeSet<u64> = with_drives.map(|member| member.node.as_u64()).collect();
-        let alive = voters.intersection(&with_drives);
-        let peers = alive.clone().filter(|voter| **voter != node.as_u64());
-        let all_leased = self.all_slots_leased();
-        RaftMargin::classify(voters.len(), alive.count(), peers.count(), all_leased)
-    }
-
-    /// Returns a condition other than drive health that blocks writes through this node.
-    fn write_blocker(&self, view: &LayoutView) -> Option<WriteBlocker> {
-        if *self.control.frozen().borrow() {
-            Some(WriteBlocker::Frozen)
-        } else if self.iam.check_staleness().is_err() {
-            Some(WriteBlocker::Isolated)
-        } else if self.cluster_state.is_stalled() || !has_raft_drives(self, view) {
-            Some(WriteBlocker::NoRaftQuorum)
-        } else if self.encrypts_by_default && self.keyring.health().last_error.is_some() {
-            Some(WriteBlocker::KeyUnavailable)
-        } else {
-            None
-        }
-    }
-
-    /// Returns this node's view of health, counting the drives of `node` as local.
-    pub fn health_for(&self, node: NodeId) -> HealthView {
-        let members = self.admin_client.as_ref().map(NodeAdminClient::members);
-        let state = self.cluster_state.view();
-        let is_drained = state.rollouts.drained.contains(&self.cluster_state.node());
-        let phase = if *self.draining.borrow() || is_drained {
-            Phase::Draining
-        } else if self.setup.lock().delays_readiness {
-            Phase::Starting
-        } else if !self.self_check().is_ready() {
-            Phase::Faulty
-        } else {
-            Phase::Serving
-        };
-        let view = self.layout_view();
-        let statuses = &view.statuses(DriveHandle::status);
-        HealthView {
-            phase,
-            sets: view.rows.health(statuses, Some(node)),
-            healing_drives: view.rows.count_healing(statuses),
-            raft_margin: members
-                .map_or(RaftMargin::Spare, |members| self.raft_margin(members, node)),
-            blocker: self.write_blocker(&view),
-            default_classes: view.classes == state.layout.classes(ConfiguredParity::default()),
-        }
-    }
 }
 
 impl MonitoredNode for LocalNode {
     fn health(&self) -> HealthView {
-        self.health_for(self.topology.node_id)
+        self.health_view()
     }
 
-    async fn is_needed(&self) -> bool {
-        let is_needed_here = !self.can_spare(self.topology.node_id);
-        let Some(admin_client) = &self.admin_client else {
-            return is_needed_here;
-        };
-        let request = CanSpareRequest {
-            node: self.topology.node_id.as_u64(),
-        };
-        let call =
-            |peer: Member| admin_client.call_with_timeout(peer.node, request, CAN_SPARE_TIMEOUT);
-        let responses = join_all(admin_client.live_peers().map(call)).await;
-        // Ignore peers that fail or do not support the request, so that they cannot block all
-        // restarts.
-        let mut responses = responses.into_iter().flatten();
-        is_needed_here || responses.any(|response| !response.can_spare)
+    async fn check_stop(&self) -> Option<StopBlocker> {
+        self.confirm_stop().await
     }
 
     fn metrics_snapshot(&self) -> MetricsSnapshot {
-        let peers: Vec<Member> = self
-            .admin_client
-            .iter()
-            .flat_map(NodeAdminClient::live_peers)
-            .collect();
+        let peers = self.live_peers();
         let state = self.cluster_state.view();
         let members = self.admin_client.as_ref().map(NodeAdminClient::members);
         let classes = state.layout.classes(self.store.parity());
@@ -619,8 +494,8 @@ impl ServingStatus for LocalNode {
         results.filter_map(|(_, fault)| fault).collect()
     }
 
-    fn missing_shards(&self) -> usize {
-        self.store.healer().missing_shards()
+    fn report(&self) -> NodeReport {
+        self.build_report()
     }
 
     fn certificate_expiry_s(&self) -> Option<u64> {

@@ -8,14 +8,12 @@ use admin_types::events::TargetStatus;
 use admin_types::jobs::{JobKind, JobState};
 use drive::used_percent;
 use futures_util::future::BoxFuture;
+use health::WriteBlocker;
 use membership::NodeHealStatus;
 use replication::TargetReport;
 use serde::{Deserialize, Serialize};
-use server_telemetry::health::{HealthView, RaftMargin};
-use server_telemetry::router::MonitoredNode;
 
 use crate::cluster::ServingStatus;
-use crate::fault_tolerance;
 use crate::local_node::{LayoutReport, LocalNode};
 use crate::node_faults::SLOW;
 use crate::root_credential::mismatch_reason;
@@ -116,14 +114,14 @@ impl LocalNode {
             if event_targets.iter().any(|target| target.state == "offline") {
                 event_targets = self.event_targets().await;
             }
-            let health = self.health();
-            let tolerance = fault_tolerance::remaining(self);
-            let lacks_read_quorum = tolerance.read.is_none() && !health.blocks_requests();
-            let sets_only = HealthView {
-                blocker: None,
-                raft_margin: RaftMargin::Spare,
-                ..health
-            };
+            let health = self.assess();
+            // The other causes have findings of their own.
+            let write_error = health.write_blocker.filter(|cause| {
+                matches!(
+                    cause,
+                    WriteBlocker::NoWriteQuorum | WriteBlocker::DrivesFull
+                )
+            });
             let faults = self.self_check().results().into_iter();
             let (slow, broken): (Vec<_>, Vec<_>) = self
                 .link_faults()
@@ -142,10 +140,9 @@ impl LocalNode {
                 recent_requests: recent("requests"),
                 recent_failures: recent("serverErrors").saturating_sub(recent("notImplemented")),
                 is_frozen: *self.control.frozen().borrow(),
-                lacks_read_quorum,
-                write_error: sets_only.write_blocker().map(|cause| cause.to_string()),
-                lacks_raft_quorum: tolerance.cluster_state.is_none()
-                    || self.cluster_state.is_stalled(),
+                lacks_read_quorum: health.weakest_set().read.is_none(),
+                write_error: write_error.map(|cause| cause.to_string()),
+                lacks_raft_quorum: health.tolerance.cluster_state.is_none(),
                 faults: faults
                     .filter_map(|(name, fault)| Some((name.to_owned(), fault?)))
                     .collect(),

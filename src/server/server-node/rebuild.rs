@@ -207,11 +207,7 @@ fn estimate_key_count(drives: impl Iterator<Item = (u64, usize)>) -> u64 {
 /// Logs if most drives of a row are rebuilding, which leaves no read quorum to rebuild from.
 fn log_stalled_rebuild(topology: &Topology, cluster_state: &ClusterState) {
     let view = topology.layout_view(&cluster_state.view(), topology.parity);
-    let rows = view.rows.health(&view.statuses(Drive::status), None);
-    if rows
-        .iter()
-        .any(|row| 2 * row.healing > row.geometry.drives())
-    {
+    if view.rows.is_rebuild_stalled(&view.states()) {
         tracing::error!("{}", StateInitError::StaleDrives);
     }
 }

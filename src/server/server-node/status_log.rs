@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use health::WriteBlocker;
 use membership::Member;
-use server_telemetry::health::{HealthView, Phase, SetHealth, WriteBlocker};
+use server_telemetry::health::Phase;
 use server_telemetry::router::MonitoredNode;
 use tokio::time::{Instant, sleep};
 
 use crate::local_node::LocalNode;
-use crate::node_admin_client::NodeAdminClient;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Consecutive healthy polls before healing counts as complete: gossip lags by a second or two.
@@ -49,18 +49,14 @@ pub fn run(node: Arc<LocalNode>) -> BoxFuture<'static, ()> {
             if health.phase == Phase::Draining {
                 return;
             }
-            let live: Vec<Member> = node
-                .admin_client
-                .iter()
-                .flat_map(NodeAdminClient::live_peers)
-                .collect();
+            let live = node.live_peers();
             let mut peers = node.cluster_state.peers();
             peers.retain(|(peer, _)| !node.cluster_state.is_absent(*peer));
             log.update_nodes(peers, &live);
             log.update_faults(&node);
             log.update_peer_faults(&live);
-            log.update_writes(health.write_blocker());
-            log.update_healing(&health, node.is_healed(&live));
+            log.update_writes(health.cluster.write_blocker);
+            log.update_healing(health.cluster.is_complete, node.is_healed(&live));
         }
     })
 }
@@ -128,10 +124,9 @@ impl StatusLog {
         }
     }
 
-    fn update_healing(&mut self, health: &HealthView, healed: bool) {
-        let is_degraded = !health.sets.iter().all(SetHealth::is_complete);
+    fn update_healing(&mut self, has_all_drives: bool, healed: bool) {
         // Routine repairs of single objects do not start a new episode.
-        if is_degraded || (!healed && self.polls_until_healed > 0) {
+        if !has_all_drives || (!healed && self.polls_until_healed > 0) {
             self.polls_until_healed = HEALED_POLLS;
         } else if self.polls_until_healed > 0 {
             self.polls_until_healed -= 1;

@@ -1,6 +1,6 @@
 //! The health probes under `/minio/health/`.
 
-use types::Geometry;
+use health::{Health, StopBlocker};
 
 /// A probe, from its path and query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -11,9 +11,9 @@ pub enum Probe {
     Ready,
     /// `cluster`: can every set be written?
     Write,
-    /// `cluster?maintenance=true`: could every set be read and written without this node's drives?
+    /// `cluster?maintenance=true`: could everything be read and written without this node?
     Maintenance,
-    /// `cluster/read`: can every set be read?
+    /// `cluster/read`: can every object be read?
     Read,
 }
 
@@ -38,9 +38,10 @@ impl Probe {
 }
 
 /// The lifecycle phase of a node.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Phase {
     /// Opening drives, replaying logs or applying the setup file.
+    #[default]
     Starting,
     /// Serving requests.
     Serving,
@@ -50,242 +51,15 @@ pub enum Phase {
     Draining,
 }
 
-/// The current drive counts of an erasure set, which is one row of the layout.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct SetHealth {
-    /// The set number by which MinIO's metrics name one of its drives.
-    pub id: u16,
-    /// The geometry of the standard storage class when all drives are online.
-    pub geometry: Geometry,
-    /// Online drives, including local ones.
-    pub online: usize,
-    /// Online drives of this node.
-    pub local: usize,
-    /// Online drives that are being rebuilt.
-    pub healing: usize,
-    /// The rebuilding drives of this node.
-    pub local_healing: usize,
-    /// Online drives that reject all writes, including deletes.
-    pub read_only: usize,
-    /// The read-only drives of this node.
-    pub local_read_only: usize,
-    /// Online drives that have no space for new objects.
-    pub full: usize,
-    /// The full drives of this node.
-    pub local_full: usize,
-}
-
-impl SetHealth {
-    /// Returns the health of a set that has no drive online.
-    pub fn offline(id: u16, geometry: Geometry) -> Self {
-        Self {
-            id,
-            geometry,
-            online: 0,
-            local: 0,
-            healing: 0,
-            local_healing: 0,
-            read_only: 0,
-            local_read_only: 0,
-            full: 0,
-            local_full: 0,
-        }
-    }
-
-    /// Returns whether all drives are online, and none is being rebuilt.
-    pub fn is_complete(&self) -> bool {
-        self.quorum_drives() == self.geometry.drives()
-    }
-
-    /// Returns the write quorum with `online` drives. Parity increases while drives are offline.
-    pub(crate) fn write_quorum(&self, online: usize) -> usize {
-        let down = self.geometry.drives().saturating_sub(online);
-        self.geometry.degraded(down).write_quorum()
-    }
-
-    /// Returns the number of drives that a read needs for both record quorum and data shards.
-    pub fn read_quorum(&self) -> usize {
-        self.geometry.read_quorum().max(self.geometry.data())
-    }
-
-    /// Returns whether all objects are readable. Rebuilding drives do not count, as they may lack
-    /// any shard.
-    pub fn is_readable(&self) -> bool {
-        self.quorum_drives() >= self.read_quorum()
-    }
-
-    /// Returns whether the set is writable. Rebuilding drives accept writes, but do not count for
-    /// reading the previous version.
-    pub fn is_writable(&self) -> bool {
-        let writable = self.online.saturating_sub(self.read_only + self.full);
-        writable >= self.write_quorum(writable)
-            && self.quorum_drives() >= self.geometry.read_quorum()
-    }
-
-    /// How many more drives may fail before reads do. `None` if reads already fail.
-    pub fn read_tolerance(&self) -> Option<usize> {
-        self.quorum_drives().checked_sub(self.read_quorum())
-    }
-
-    /// How many more drives may fail before writes do. `None` if writes already fail.
-    pub fn write_tolerance(&self) -> Option<usize> {
-        let survives = |failed: &usize| {
-            Self {
-                online: self.online - failed,
-                ..*self
-            }
-            .is_writable()
-        };
-        (0..self.online).take_while(survives).last()
-    }
-
-    /// Returns whether the set can serve at least the objects that are new or already rebuilt.
-    fn can_serve(&self) -> bool {
-        self.online >= self.read_quorum() && self.quorum_drives() >= self.geometry.read_quorum()
-    }
-
-    /// Whether the set could be read and written without this node.
-    fn serves_without_node(&self) -> bool {
-        let rest = Self {
-            online: self.online.saturating_sub(self.local),
-            healing: self.healing.saturating_sub(self.local_healing),
-            read_only: self.read_only.saturating_sub(self.local_read_only),
-            // A set that is already full must allow the rolling restart that adds capacity.
-            full: if self.is_writable() {
-                self.full.saturating_sub(self.local_full)
-            } else {
-                0
-            },
-            ..*self
-        };
-        rest.is_readable() && rest.is_writable()
-    }
-
-    fn quorum_drives(&self) -> usize {
-        self.online.saturating_sub(self.healing)
-    }
-}
-
-/// How the Raft majority affects writes. Raft grants the leases, so drive counts alone do not
-/// determine availability.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum RaftMargin {
-    /// A majority of the voters is alive even without this node.
-    Spare,
-    /// The majority depends on this node, or is lost while all leaseholders are still alive.
-    Minimal,
-    /// Some slots have no live leaseholder, and there is no majority to reassign them.
-    Lost,
-}
-
-impl RaftMargin {
-    /// Classifies the margin. `live` counts the live voters, and `live_peers` those other than this
-    /// node.
-    pub fn classify(voters: usize, live: usize, live_peers: usize, all_leased: bool) -> Self {
-        if 2 * live_peers > voters {
-            Self::Spare
-        } else if all_leased || 2 * live > voters {
-            Self::Minimal
-        } else {
-            Self::Lost
-        }
-    }
-}
-
-/// Why writes through a node fail.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum WriteBlocker {
-    /// An operator froze the service.
-    #[error("the service is frozen; run `sarsen admin service unfreeze`")]
-    Frozen,
-    /// This node's cluster state is too stale to authorize requests.
-    #[error("this node is cut off from the cluster")]
-    Isolated,
-    /// An erasure set has too few writable drives.
-    #[error("an erasure set has no write quorum")]
-    NoWriteQuorum,
-    /// An erasure set has too few drives with free space.
-    #[error("too many drives of an erasure set are full")]
-    DrivesFull,
-    /// Raft cannot commit, so leases cannot be reassigned.
-    #[error("the cluster state has no Raft quorum")]
-    NoRaftQuorum,
-    /// Uploads are encrypted by default, and the master key is unavailable.
-    #[error("the default encryption key is unavailable")]
-    KeyUnavailable,
-}
-
-/// A node's view of its own health and that of the erasure sets.
-#[derive(Debug, Clone, PartialEq, Eq)]
+/// What the probes and metrics of a node report. The default is that of a starting node.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct HealthView {
     /// The node's lifecycle phase.
     pub phase: Phase,
-    /// The rows that may hold keys, ordered by ID; none while drives are not open. A row appears
-    /// under the ID of each of its drives, and equal entries appear once.
-    pub sets: Vec<SetHealth>,
-    /// The number of online drives on which any slot is being rebuilt.
-    pub healing_drives: usize,
-    /// Whether the Raft majority would survive without this node.
-    pub raft_margin: RaftMargin,
-    /// A condition of this node that blocks writes whatever the state of the sets.
-    pub blocker: Option<WriteBlocker>,
+    /// The health of the deployment.
+    pub cluster: Health,
     /// Whether the storage classes are the default ones.
     pub default_classes: bool,
-}
-
-impl HealthView {
-    fn is_ready(&self) -> bool {
-        self.phase == Phase::Serving && self.sets.iter().all(SetHealth::can_serve)
-    }
-
-    /// Whether every key can be written.
-    pub fn is_writable(&self) -> bool {
-        self.write_blocker().is_none()
-    }
-
-    /// Returns why some or all writes fail, if they do.
-    pub fn write_blocker(&self) -> Option<WriteBlocker> {
-        let cause = |set: &SetHealth| {
-            if (SetHealth { full: 0, ..*set }).is_writable() {
-                WriteBlocker::DrivesFull
-            } else {
-                WriteBlocker::NoWriteQuorum
-            }
-        };
-        let sets = self.sets.iter().find(|set| !set.is_writable()).map(cause);
-        let leases = (self.raft_margin == RaftMargin::Lost).then_some(WriteBlocker::NoRaftQuorum);
-        sets.or(self.blocker).or(leases)
-    }
-
-    /// Whether this node holds or rejects all S3 requests, including reads.
-    pub fn blocks_requests(&self) -> bool {
-        matches!(
-            self.blocker,
-            Some(WriteBlocker::Frozen | WriteBlocker::Isolated)
-        )
-    }
-
-    /// Returns whether every set could be read and written without the node whose drives are
-    /// counted as local.
-    pub fn sets_serve_without_node(&self) -> bool {
-        self.sets.iter().all(SetHealth::serves_without_node)
-    }
-
-    /// Returns whether enough drives remain without the node whose drives are counted as local.
-    ///
-    /// Read-only drives count as available: they may belong to other stopping nodes, which must not
-    /// wait for each other.
-    pub fn can_spare_node(&self) -> bool {
-        let enough = |set: &SetHealth| {
-            SetHealth {
-                read_only: 0,
-                full: 0,
-                ..*set
-            }
-            .serves_without_node()
-        };
-        self.sets.iter().all(enough)
-    }
 }
 
 /// The response to a probe, which has no body.
@@ -297,191 +71,119 @@ pub(crate) struct ProbeResponse {
     pub(crate) headers: Vec<(&'static str, String)>,
 }
 
-/// Computes the response to a probe.
-pub(crate) fn evaluate(probe: Probe, view: &HealthView) -> ProbeResponse {
-    let up = view.phase != Phase::Starting && !view.sets.is_empty();
-    if !up {
-        let status = if probe == Probe::Live { 200 } else { 503 };
+/// Computes the response to a probe. Only [`Probe::Maintenance`] uses `stop_blocker`.
+pub(crate) fn evaluate(
+    probe: Probe,
+    view: &HealthView,
+    stop_blocker: Option<StopBlocker>,
+) -> ProbeResponse {
+    let health = &view.cluster;
+    if view.phase == Phase::Starting || health.sets.is_empty() {
         return ProbeResponse {
-            status,
+            status: if probe == Probe::Live { 200 } else { 503 },
             headers: vec![("x-minio-server-status", "offline".to_owned())],
         };
     }
-    let max_quorum = |quorum: &dyn Fn(&SetHealth) -> usize| {
-        view.sets.iter().map(quorum).max().unwrap_or(0).to_string()
+    let (passes, failure_status) = match probe {
+        Probe::Live => (true, 503),
+        Probe::Ready => (view.phase == Phase::Serving && health.can_serve, 503),
+        Probe::Read => (health.is_readable, 503),
+        Probe::Write => (health.is_writable(), 503),
+        Probe::Maintenance => (stop_blocker.is_none(), 412),
     };
-    let all = |predicate: fn(&SetHealth) -> bool| view.sets.iter().all(predicate);
+    let weakest = health.weakest_set();
+    let mut headers = Vec::new();
+    let mut add = |name, value: &dyn ToString| headers.push((name, value.to_string()));
     match probe {
-        Probe::Live => status_response(true, 503),
-        Probe::Ready => status_response(view.is_ready(), 503),
-        Probe::Read => {
-            let mut response =
-                status_response(all(SetHealth::is_readable) && !view.blocks_requests(), 503);
-            response
-                .headers
-                .push(("x-minio-read-quorum", max_quorum(&SetHealth::read_quorum)));
-            response
-        }
-        Probe::Write => with_write_headers(status_response(view.is_writable(), 503), view),
-        Probe::Maintenance => {
-            let is_spare = view.raft_margin == RaftMargin::Spare && view.sets_serve_without_node();
-            with_write_headers(status_response(is_spare, 412), view)
+        Probe::Live | Probe::Ready => {}
+        Probe::Read => add("x-minio-read-quorum", &weakest.read_quorum),
+        Probe::Write | Probe::Maintenance => {
+            add("x-minio-write-quorum", &weakest.write_quorum);
+            add("x-minio-storage-class-defaults", &view.default_classes);
+            if health.healing_drives > 0 {
+                add("x-minio-healing-drives", &health.healing_drives);
+            }
+            if let Some(blocker) = health.write_blocker {
+                add("x-sarsen-write-error", &blocker);
+            }
+            if let Some(blocker) = stop_blocker {
+                add("x-sarsen-stop-error", &blocker);
+            }
         }
     }
-}
-
-fn status_response(healthy: bool, failure_status: u16) -> ProbeResponse {
     ProbeResponse {
-        status: if healthy { 200 } else { failure_status },
-        headers: Vec::new(),
+        status: if passes { 200 } else { failure_status },
+        headers,
     }
-}
-
-fn with_write_headers(mut response: ProbeResponse, view: &HealthView) -> ProbeResponse {
-    let quorum = view
-        .sets
-        .iter()
-        .map(|set| set.write_quorum(set.online))
-        .max()
-        .unwrap_or(0);
-    let healing = view.healing_drives;
-    response
-        .headers
-        .push(("x-minio-write-quorum", quorum.to_string()));
-    response.headers.push((
-        "x-minio-storage-class-defaults",
-        view.default_classes.to_string(),
-    ));
-    if let Some(blocker) = view.write_blocker() {
-        response
-            .headers
-            .push(("x-sarsen-write-error", blocker.to_string()));
-    }
-    if healing > 0 {
-        response
-            .headers
-            .push(("x-minio-healing-drives", healing.to_string()));
-    }
-    response
 }
 
 #[cfg(test)]
 mod tests {
+    use health::{SetHealth, WriteBlocker};
+
     use super::*;
 
-    fn set(data: u8, parity: u8, online: usize, local: usize) -> SetHealth {
-        SetHealth {
-            id: 0,
-            geometry: Geometry::new(data, parity).unwrap(),
-            online,
-            local,
-            healing: 0,
-            local_healing: 0,
-            read_only: 0,
-            local_read_only: 0,
-            full: 0,
-            local_full: 0,
-        }
-    }
-
-    fn view(phase: Phase, sets: Vec<SetHealth>) -> HealthView {
-        HealthView {
-            phase,
-            healing_drives: sets.iter().map(|set| set.healing).sum(),
-            sets,
-            raft_margin: RaftMargin::Spare,
-            blocker: None,
+    fn view(change: fn(&mut HealthView)) -> HealthView {
+        let set = SetHealth {
+            read_quorum: 12,
+            write_quorum: 16,
+            ..SetHealth::default()
+        };
+        let mut view = HealthView {
+            phase: Phase::Serving,
+            cluster: Health {
+                sets: [(0, set)].into(),
+                can_serve: true,
+                is_readable: true,
+                ..Health::default()
+            },
             default_classes: true,
-        }
-    }
-
-    fn statuses(view: &HealthView) -> [u16; 5] {
-        [
-            Probe::Live,
-            Probe::Ready,
-            Probe::Write,
-            Probe::Maintenance,
-            Probe::Read,
-        ]
-        .map(|probe| evaluate(probe, view).status)
-    }
-
-    #[test]
-    fn write_probe_fails_when_leases_cannot_be_reassigned() {
-        let probe_statuses = |live, live_peers, all_leased| {
-            let view = HealthView {
-                raft_margin: RaftMargin::classify(7, live, live_peers, all_leased),
-                ..view(Phase::Serving, vec![set(8, 4, 12, 1)])
-            };
-            [Probe::Write, Probe::Maintenance].map(|probe| evaluate(probe, &view).status)
         };
-        assert_eq!(probe_statuses(5, 4, false), [200, 200]);
-        assert_eq!(probe_statuses(4, 3, false), [200, 412]);
-        assert_eq!(probe_statuses(3, 3, true), [200, 412]);
-        assert_eq!(probe_statuses(3, 3, false), [503, 412]);
+        change(&mut view);
+        view
     }
 
     #[test]
-    fn probe_status_follows_phase_and_online_drives() {
-        let four = |online| vec![set(2, 2, online, online)];
-        // live, ready, write, maintenance, read
-        let table = [
-            (view(Phase::Starting, vec![]), [200, 503, 503, 503, 503]),
-            (view(Phase::Starting, four(4)), [200, 503, 503, 503, 503]),
-            (view(Phase::Serving, vec![]), [200, 503, 503, 503, 503]),
-            (view(Phase::Serving, four(4)), [200, 200, 200, 412, 200]),
-            (view(Phase::Serving, four(3)), [200, 200, 200, 412, 200]),
-            (view(Phase::Serving, four(2)), [200, 200, 503, 412, 200]),
-            (view(Phase::Serving, four(1)), [200, 503, 503, 412, 503]),
-            (view(Phase::Faulty, four(4)), [200, 503, 200, 412, 200]),
-            (view(Phase::Draining, four(4)), [200, 503, 200, 412, 200]),
-            (
-                view(Phase::Serving, vec![set(12, 4, 16, 4)]),
-                [200, 200, 200, 200, 200],
-            ),
-            (
-                view(Phase::Serving, vec![set(12, 4, 12, 4)]),
-                [200, 200, 200, 412, 200],
-            ),
-            (
-                view(Phase::Serving, vec![set(12, 4, 16, 4), set(2, 2, 1, 0)]),
-                [200, 503, 503, 412, 503],
-            ),
-            (
-                view(Phase::Serving, vec![set(1, 0, 1, 1)]),
-                [200, 200, 200, 412, 200],
-            ),
+    fn probe_status_follows_phase_and_health() {
+        let statuses = |change: fn(&mut HealthView)| {
+            [Probe::Live, Probe::Ready, Probe::Write, Probe::Read]
+                .map(|probe| evaluate(probe, &view(change), None).status)
+        };
+        let starting = [200, 503, 503, 503];
+        assert_eq!(statuses(|view| view.phase = Phase::Starting), starting);
+        assert_eq!(statuses(|view| view.cluster.sets.clear()), starting);
+        assert_eq!(statuses(|_| ()), [200; 4]);
+        let unready = [200, 503, 200, 200];
+        assert_eq!(statuses(|view| view.phase = Phase::Faulty), unready);
+        assert_eq!(statuses(|view| view.phase = Phase::Draining), unready);
+        assert_eq!(statuses(|view| view.cluster.can_serve = false), unready);
+        assert_eq!(
+            statuses(|view| view.cluster.write_blocker = Some(WriteBlocker::DrivesFull)),
+            [200, 200, 503, 200]
+        );
+        assert_eq!(
+            statuses(|view| view.cluster.is_readable = false),
+            [200, 200, 200, 503]
+        );
+    }
+
+    #[test]
+    fn reports_quorums_and_causes_in_headers() {
+        let view = view(|view| view.cluster.healing_drives = 2);
+        assert_eq!(evaluate(Probe::Maintenance, &view, None).status, 200);
+        let refused = evaluate(Probe::Maintenance, &view, Some(StopBlocker::Reads));
+        let expected = [
+            ("x-minio-write-quorum", "16"),
+            ("x-minio-storage-class-defaults", "true"),
+            ("x-minio-healing-drives", "2"),
+            ("x-sarsen-stop-error", "some objects would be unreadable"),
         ];
-        for (view, expected) in table {
-            assert_eq!(statuses(&view), expected, "{view:?}");
-        }
-    }
-
-    #[test]
-    fn full_drives_fail_the_write_probe_but_allow_rolling_restarts() {
-        let with = |full, local_full| {
-            let set = SetHealth {
-                full,
-                local_full,
-                ..set(2, 2, 4, 1)
-            };
-            statuses(&view(Phase::Serving, vec![set]))
-        };
-        assert_eq!(with(1, 0), [200, 200, 200, 412, 200]);
-        assert_eq!(with(1, 1), [200, 200, 200, 200, 200]);
-        assert_eq!(with(2, 0), [200, 200, 503, 200, 200]);
-    }
-
-    #[test]
-    fn reports_quorums_in_headers() {
-        let mut degraded = set(12, 4, 12, 4);
-        degraded.healing = 2;
-        let view = view(Phase::Serving, vec![degraded]);
-        let headers = evaluate(Probe::Write, &view).headers;
-        assert!(headers.contains(&("x-minio-write-quorum", "9".to_owned())));
-        assert!(headers.contains(&("x-minio-healing-drives", "2".to_owned())));
-        assert!(headers.contains(&("x-minio-storage-class-defaults", "true".to_owned())));
-        let headers = evaluate(Probe::Read, &view).headers;
+        assert_eq!(refused.status, 412);
+        assert_eq!(
+            refused.headers,
+            expected.map(|(name, value)| (name, value.to_owned()))
+        );
+        let headers = evaluate(Probe::Read, &view, None).headers;
         assert_eq!(headers, [("x-minio-read-quorum", "12".to_owned())]);
     }
 
@@ -514,37 +216,5 @@ mod tests {
         for (path, query, expected) in table {
             assert_eq!(Probe::parse(path, query), expected, "{path}?{query:?}");
         }
-    }
-
-    #[test]
-    fn read_only_drives_do_not_count_toward_write_quorum() {
-        let with = |read_only, local_read_only| {
-            let set = SetHealth {
-                read_only,
-                local_read_only,
-                ..set(2, 2, 4, 1)
-            };
-            statuses(&view(Phase::Serving, vec![set]))
-        };
-        assert_eq!(with(1, 0), [200, 200, 200, 412, 200], "another node's");
-        assert_eq!(with(1, 1), [200, 200, 200, 200, 200], "this node's");
-        assert_eq!(with(2, 1), [200, 200, 503, 412, 200]);
-    }
-
-    #[test]
-    fn maintenance_probe_fails_if_local_shards_are_needed() {
-        let with = |online, healing, local_healing| {
-            let set = SetHealth {
-                healing,
-                local_healing,
-                ..set(12, 4, online, 4)
-            };
-            statuses(&view(Phase::Serving, vec![set]))
-        };
-        assert_eq!(with(16, 4, 0), [200, 200, 200, 412, 200], "peer rebuilds");
-        assert_eq!(with(16, 4, 4), [200, 200, 200, 200, 200], "node rebuilds");
-        assert_eq!(with(15, 0, 0), [200, 200, 200, 412, 200], "drive offline");
-        assert_eq!(with(12, 4, 0), [200, 200, 200, 412, 503], "too few shards");
-        assert_eq!(with(12, 5, 0), [200, 503, 503, 412, 503], "no read quorum");
     }
 }

@@ -5,8 +5,9 @@ use std::time::Instant;
 
 use admission::Connection;
 use bytes::Bytes;
+use health::StopBlocker;
 use http::header::{AUTHORIZATION, CONTENT_TYPE};
-use http::{Extensions, HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
+use http::{Extensions, HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Uri};
 use http_body::Body;
 use http_body_util::{Either, Full};
 use iam::{IncomingBody, RequestInfo, ScrapeError};
@@ -23,9 +24,8 @@ pub trait MonitoredNode: Send + Sync + 'static {
     /// Returns the health of this node and the erasure sets.
     fn health(&self) -> HealthView;
 
-    /// Returns whether any node depends on this one, because it reaches fewer drives or has objects
-    /// with missing shards.
-    fn is_needed(&self) -> impl Future<Output = bool> + Send;
+    /// Returns why this node must not stop, after asking the live nodes.
+    fn check_stop(&self) -> impl Future<Output = Option<StopBlocker>> + Send;
 
     /// Collects the current values for a metrics page.
     fn metrics_snapshot(&self) -> MetricsSnapshot;
@@ -67,7 +67,18 @@ impl<N: MonitoredNode, S: Service> Router<N, S> {
         }
     }
 
-    /// Handles a probe or metrics request. Returns `None` for any other.
+    /// Handles a probe. Returns `None` for any other request.
+    async fn try_probe(&self, method: &Method, uri: &Uri) -> Option<Response<Full<Bytes>>> {
+        let probe = Probe::parse(uri.path(), uri.query())
+            .filter(|_| matches!(*method, Method::GET | Method::HEAD))?;
+        let stop_blocker = match probe {
+            Probe::Maintenance => Box::pin(self.node.check_stop()).await,
+            _ => None,
+        };
+        Some(probe_response(probe, &self.node.health(), stop_blocker))
+    }
+
+    /// Handles a metrics request. Returns `None` for any other.
     fn try_handle(
         &self,
         method: &Method,
@@ -81,9 +92,6 @@ impl<N: MonitoredNode, S: Service> Router<N, S> {
         }
         if !matches!(*method, Method::GET | Method::HEAD) {
             return None;
-        }
-        if let Some(probe) = Probe::parse(path, query) {
-            return Some(probe_response(probe, &self.node.health()));
         }
         let section = Section::parse(path)?;
         if let Err(error) = self.may_read_metrics(headers, caller) {
@@ -148,19 +156,14 @@ impl<N: MonitoredNode, S: Service> Service for Router<N, S> {
     async fn call(&self, request: Request<IncomingBody>, caller: Caller) -> Response<Self::Body> {
         let uri = request.uri();
         let headers = request.headers();
+        if let Some(response) = self.try_probe(request.method(), uri).await {
+            return response.map(Either::Left);
+        }
         if let Some(mut handled) =
             self.try_handle(request.method(), uri.path(), uri.query(), headers, caller)
         {
-            let is_maintenance = Probe::parse(uri.path(), uri.query()) == Some(Probe::Maintenance);
-            if is_maintenance
-                && handled.status().is_success()
-                && Box::pin(self.node.is_needed()).await
-            {
-                *handled.status_mut() = StatusCode::PRECONDITION_FAILED;
-            }
             if let Some(admission) = request.extensions().get::<Arc<Connection>>()
                 && handled.status().is_success()
-                && Section::parse(uri.path()).is_some()
             {
                 handled = self.account_for_page(handled, admission);
             }
@@ -198,8 +201,12 @@ fn list_format(query: Option<&str>, headers: &HeaderMap) -> Option<ListFormat> {
 }
 
 /// Evaluates a health probe and builds its HTTP response.
-pub fn probe_response(probe: Probe, view: &HealthView) -> Response<Full<Bytes>> {
-    let result = evaluate(probe, view);
+pub fn probe_response(
+    probe: Probe,
+    view: &HealthView,
+    stop_blocker: Option<StopBlocker>,
+) -> Response<Full<Bytes>> {
+    let result = evaluate(probe, view, stop_blocker);
     let mut response = Response::new(Full::default());
     *response.status_mut() =
         StatusCode::from_u16(result.status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR);
@@ -231,41 +238,20 @@ pub fn operation(extensions: &Extensions) -> Option<&'static str> {
 
 #[cfg(test)]
 mod tests {
-    use types::Geometry;
+    use futures_util::FutureExt;
 
     use super::*;
-    use crate::health::{Phase, RaftMargin, SetHealth};
     use crate::metrics::HealSnapshot;
 
     struct StubNode;
 
     impl MonitoredNode for StubNode {
-        async fn is_needed(&self) -> bool {
-            false
+        async fn check_stop(&self) -> Option<StopBlocker> {
+            None
         }
 
         fn health(&self) -> HealthView {
-            let geometry = Geometry::new(2, 2).unwrap();
-            let set = SetHealth {
-                id: 0,
-                geometry,
-                online: 2,
-                local: 2,
-                healing: 0,
-                local_healing: 0,
-                read_only: 0,
-                local_read_only: 0,
-                full: 0,
-                local_full: 0,
-            };
-            HealthView {
-                phase: Phase::Serving,
-                sets: vec![set],
-                healing_drives: 0,
-                raft_margin: RaftMargin::Spare,
-                blocker: None,
-                default_classes: true,
-            }
+            HealthView::default()
         }
 
         fn metrics_snapshot(&self) -> MetricsSnapshot {
@@ -355,7 +341,10 @@ mod tests {
             scheme: server_http::listen::Scheme::Http,
             is_tls13: false,
         };
-        let result = router.try_handle(method, path, None, &headers, caller);
+        let probed = router
+            .try_probe(method, &path.parse().unwrap())
+            .now_or_never();
+        let result = (probed.unwrap()).or(router.try_handle(method, path, None, &headers, caller));
         result.map(|response| response.status().as_u16())
     }
 
@@ -388,7 +377,7 @@ mod tests {
     fn handles_probes_and_passes_other_requests_on() {
         let table = [
             (Method::GET, "/minio/health/live", Some(200)),
-            (Method::HEAD, "/minio/health/ready", Some(200)),
+            (Method::HEAD, "/minio/health/live", Some(200)),
             (Method::GET, "/minio/health/cluster", Some(503)),
             (Method::PUT, "/minio/health/live", None),
             (Method::GET, "/minio/health/else", None),

@@ -13,7 +13,7 @@ use server_http::listen::{Caller, Service};
 use tokio::sync::watch;
 use tokio::time::timeout;
 
-use crate::health::{HealthView, Phase, Probe, RaftMargin};
+use crate::health::{HealthView, Probe};
 use crate::log_buffer::LogBuffer;
 use crate::router::probe_response;
 
@@ -128,17 +128,7 @@ fn is_page_load<B>(request: &Request<B>) -> bool {
 
 fn starting_response<B>(request: &Request<B>, reason: &str) -> Response<Full<Bytes>> {
     if let Some(probe) = Probe::parse(request.uri().path(), request.uri().query()) {
-        return probe_response(
-            probe,
-            &HealthView {
-                phase: Phase::Starting,
-                sets: Vec::new(),
-                healing_drives: 0,
-                raft_margin: RaftMargin::Spare,
-                blocker: None,
-                default_classes: true,
-            },
-        );
+        return probe_response(probe, &HealthView::default(), None);
     }
     unavailable_response(request, reason)
 }

@@ -54,9 +54,7 @@ use server_node::node_admin_client::NodeAdminClient;
 use server_node::reloadable::{Reloadable, effective_config};
 use server_node::replicator::new_replicator;
 use server_node::s3_service::{S3Service, default_request_slots, s3_handler_config};
-use server_node::{
-    bucket_usage, ca_rotation, fault_tolerance, rebuild, root_credential, status_log,
-};
+use server_node::{bucket_usage, ca_rotation, rebuild, root_credential, status_log};
 use server_telemetry::log_buffer::LogBuffer;
 use server_telemetry::log_writer::write_with_timeout;
 use server_telemetry::logging;
@@ -482,6 +480,8 @@ fn build_node(
         keyring: Arc::clone(&background.keyring),
         encrypts_by_default: config.keys.default_encryption.is_some(),
         usage: background.usage.clone(),
+        stored_parity: Default::default(),
+        report_cache: Default::default(),
         control: Arc::clone(context.control),
         configured_root: configured_root(config),
         setup: parking_lot::Mutex::new(SetupStatus {
@@ -503,6 +503,8 @@ fn build_node(
             .node
             .get_or_init(|| Arc::<LocalNode>::downgrade(&node));
     }
+    let parity_tracker = bucket_usage::track_stored_parity(Arc::clone(&node));
+    background.tasks.spawn(parity_tracker);
     background.tasks.spawn({
         let node = Arc::clone(&node);
         async move { node.heal_jobs.run().await }
@@ -865,10 +867,8 @@ fn announce(
     websites: Vec<SocketAddr>,
 ) -> io::Result<()> {
     let transport = client_transport(node.certificates.as_deref());
-    let warnings = [
-        transport_warning(&transport),
-        fault_tolerance::layout_warning(node),
-    ];
+    let node_risk = node.node_risk().map(|risk| risk.to_string());
+    let warnings = [transport_warning(&transport), node_risk.as_deref()];
     for warning in warnings.into_iter().flatten() {
         tracing::warn!("{warning}");
     }
@@ -894,7 +894,7 @@ fn announce(
             node.topology.handles().count(),
         ),
         geometry: view.classes.standard,
-        tolerance: fault_tolerance::nominal(node),
+        tolerance: node.nominal_tolerance(),
         drives_per_disk: drives_per_disk(&view.rows, &node.drive_reports()),
         secret_location: node.topology.backup_advice(),
         root_disabled: config.trust.root_disabled,

@@ -25,7 +25,7 @@ pub(crate) mod rows;
 pub(crate) mod services;
 pub(crate) mod slow_heals;
 pub(crate) mod stragglers;
-mod under_replicated;
+pub(crate) mod under_replicated;
 pub(crate) mod unhealed;
 pub(crate) mod write_set;
 

@@ -21,7 +21,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use crypto::Envelope;
-use drive::{Drive, InlineFrames, RecordKey, Status};
+use drive::{Drive, InlineFrames, RecordKey};
 use futures_util::future::BoxFuture;
 use layout::Layout;
 use placement::ConfiguredParity;
@@ -234,27 +234,6 @@ impl Store {
     /// Returns the store's counters.
     pub fn counters(&self) -> &Counters {
         &self.shared.counters
-    }
-
-    /// Returns whether every set in use has enough healthy drives for a write.
-    pub fn is_writable(&self) -> bool {
-        let accepts_writes = |namespace: &Arc<Namespace>| {
-            let table = namespace.rows.table();
-            let mut slots = table
-                .rows
-                .iter()
-                .filter_map(|(_, slots)| slots.iter().next());
-            let is_healthy = table.holders().all(|holder| {
-                holder.arriving.is_empty() && holder.member.status() == Status::Online
-            });
-            is_healthy
-                || slots.all(|slot| {
-                    namespace
-                        .set(slot)
-                        .can_write_objects(types::StorageClass::Standard)
-                })
-        };
-        self.namespaces_in_use().iter().all(accepts_writes)
     }
 
     /// Checks a write's preconditions early, to avoid receiving a body that would be rejected.

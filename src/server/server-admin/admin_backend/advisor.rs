@@ -18,7 +18,6 @@ use s3_types::S3Error;
 use server_host::certs::trust::client_config;
 use server_node::drives::layout_view::LayoutView;
 use server_node::drives::sharing::{shared_disks, shared_metadata_disks, space_shares};
-use server_node::fault_tolerance;
 use server_node::reloadable::effective_config;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
@@ -134,7 +133,7 @@ impl ClusterAdmin {
         );
         let state = node.cluster_state.view();
         let reports = node.drive_reports();
-        let view = node.layout_view();
+        let (view, cluster) = (node.layout_view(), node.observe_cluster());
         let drained = state.rollouts.drained.iter();
         let spares = state
             .layout
@@ -148,9 +147,10 @@ impl ClusterAdmin {
             shared_disks: shared_disks(&view.rows, &reports),
             shared_metadata_disks: shared_metadata_disks(&view.rows, &reports),
             parity: view.rows.lowest_parity(),
-            reduced_parity: fault_tolerance::reduced_parity(node),
-            missing_shards: fault_tolerance::missing_shards(node),
-            layout_warning: fault_tolerance::layout_warning(node),
+            reduced_parity: cluster.reduced_parity(),
+            missing_shards: cluster.missing_shards(),
+            node_risk: node.node_risk(),
+            uncertainty: health::assess(&cluster).uncertainty,
             public_buckets: public_buckets.ok().flatten(),
             quota_percents: self.quota_percents(),
             sites: sites.ok(),

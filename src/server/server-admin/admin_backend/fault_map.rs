@@ -8,14 +8,11 @@ use admin_types::fault_map::{FaultMap, MapDrive, MapNode, MapSet};
 use admin_types::info::{FaultTolerance, Tolerance};
 use auth::Action;
 use drive::{Drive, Status};
+use health::{Health, assess};
 use s3_types::S3Error;
 use server_node::drives::drive_handle::DriveHandle;
-
 use server_node::drives::sharing::{drives_per_disk, space_shares};
-use server_node::fault_tolerance::{self, SetTolerance};
-use server_telemetry::health::SetHealth;
-use server_telemetry::router::MonitoredNode;
-use types::ObjectKey;
+use types::{NodeId, ObjectKey};
 
 use super::ClusterAdmin;
 use super::diagnostics::records_by_drive;
@@ -26,7 +23,7 @@ pub(super) async fn handle(
     admin: &ClusterAdmin,
     ctx: &AdminContext,
 ) -> Result<AdminResponse, S3Error> {
-    let mut map = admin.fault_map(&request.failures);
+    let (mut map, health) = admin.fault_map(&request.failures);
     check_names(request.failures, &map)?;
     if let Some((bucket, key)) = request.object {
         mark_object(&mut map, &bucket, key, admin, ctx).await?;
@@ -39,8 +36,12 @@ pub(super) async fn handle(
     let is_healthy = drives
         .filter(|drive| !drive.unused)
         .all(|drive| drive.state == "online" && !drive.assumed_failed)
-        && admin.node.health().sets.iter().all(SetHealth::is_complete);
-    let (status, summary) = summarize(map.tolerance, map.drives_per_disk, is_healthy);
+        && health.is_complete
+        && health.uncertainty.is_none();
+    let (status, mut summary) = summarize(map.tolerance, map.drives_per_disk, is_healthy);
+    if let Some(uncertainty) = health.uncertainty.filter(|_| map.tolerance.read.is_some()) {
+        summary = format!("{summary} This is unconfirmed: {uncertainty}.");
+    }
     json_response(&FaultMap {
         status: status.to_owned(),
         summary,
@@ -50,15 +51,18 @@ pub(super) async fn handle(
 }
 
 impl ClusterAdmin {
-    fn fault_map(&self, failures: &AssumedFailures) -> FaultMap {
+    fn fault_map(&self, failures: &AssumedFailures) -> (FaultMap, Health) {
         let node = &self.node;
         let is_failed = |handle: &DriveHandle| {
             failures.nodes.contains(&self.address(handle.node()))
                 || failures.drives.contains(&self.drive_name(handle))
         };
-        let nodes = self.map_nodes(failures);
-        let stops_node = nodes.iter().any(|node| node.online && node.assumed_failed);
-        let (tolerance, mut by_set) = fault_tolerance::simulate(node, &is_failed, stops_node);
+        let is_stopped = |id| failures.nodes.contains(&self.address(NodeId::new(id)));
+        let cluster = node.observe_cluster().without_drives(|drive| {
+            let handle = node.topology.drive(drive);
+            handle.is_some_and(|handle| is_failed(handle))
+        });
+        let health = assess(&cluster.without_nodes(is_stopped));
         let reports = node.drive_reports();
         let space = space_shares(&reports);
         let describe_drive = |handle: &DriveHandle, holds_data: bool| {
@@ -80,10 +84,11 @@ impl ClusterAdmin {
         let (state, view) = (node.cluster_state.view(), node.layout_view());
         // Numbered sets that share rows are shown as one, because they do not fail independently.
         let is_one_set = !view.rows.has_independent_sets();
-        if is_one_set {
-            let weakest = by_set.values().copied().reduce(SetTolerance::intersect);
-            by_set = weakest.map(|weakest| (0, weakest)).into_iter().collect();
-        }
+        let by_set = if is_one_set {
+            BTreeMap::from([(0, health.weakest_set())])
+        } else {
+            health.sets.clone()
+        };
         let mut measured = BTreeMap::new();
         let mut sets = BTreeMap::<u16, Vec<MapDrive>>::new();
         for (number, handle) in view.drives() {
@@ -106,15 +111,16 @@ impl ClusterAdmin {
                 drives,
             }
         });
-        FaultMap {
-            tolerance,
-            nodes,
+        let map = FaultMap {
+            tolerance: health.tolerance,
+            nodes: self.map_nodes(failures),
             drives_per_disk: drives_per_disk(&view.rows, &reports),
             usable_bytes: view.usable_bytes(|at| Some(measured.get(&at)?.total_bytes)),
             usable_free_bytes: view.usable_bytes(|at| Some(measured.get(&at)?.free_bytes)),
             sets: sets.collect(),
             ..FaultMap::default()
-        }
+        };
+        (map, health)
     }
 
     fn map_nodes(&self, failures: &AssumedFailures) -> Vec<MapNode> {

@@ -17,7 +17,6 @@ use placement::StorageClasses;
 use s3_types::{ErrorCode, S3Error};
 use server_node::bucket_usage::UsageSnapshot;
 use server_node::drives::sharing::drives_per_disk;
-use server_node::fault_tolerance;
 use tokio::time::timeout;
 use types::{BucketUsage, NodeId};
 
@@ -41,7 +40,7 @@ pub(super) async fn info(
         )
     };
     let (mut info, (targets, facts)) = tokio::join!(server_info(admin, ctx), targets_and_facts);
-    info.fault_tolerance = Some(fault_tolerance::remaining(&admin.node));
+    info.fault_tolerance = Some(admin.node.assess().tolerance);
     info.drives_per_disk = Some(drives_per_disk(
         &admin.node.layout_view().rows,
         &admin.node.drive_reports(),

@@ -19,7 +19,6 @@ use s3_types::{ErrorCode, S3Error};
 use server_node::cluster::{
     RegistryError, add_endpoints, is_safe_to_unplug, pinned_drives, remove_drives,
 };
-use server_node::fault_tolerance::{nodes_without_raft_log, reduced_parity};
 use server_node::layout_facts::{check_space_to_cancel, observe};
 use server_node::layout_planning::{PlanningError, run_planner};
 use server_node::local_node::LayoutReport;
@@ -206,7 +205,8 @@ async fn compute_plan(
     let request: LayoutEdits = ctx.json_body()?;
     let drives = describe_drives(admin, &ctx.state);
     let edits = resolve_edits(&request, &ctx.state.layout, &drives).map_err(invalid_argument)?;
-    let (reduced_parity, configured) = (reduced_parity(&admin.node), admin.node.store.parity());
+    let reduced_parity = admin.node.observe_cluster().reduced_parity();
+    let configured = admin.node.store.parity();
     let planning = run_planner(&admin.node, &ctx.state, move |layout, facts| {
         let planner = WidthPlanner {
             layout,
@@ -377,7 +377,8 @@ fn list_drive_delays(drives: &Drives, admin: &ClusterAdmin, state: &State) -> Ve
     let layout = &state.layout;
     let mut delays = Vec::new();
     let pinned = pinned_drives(&admin.node);
-    let without_log = nodes_without_raft_log(&admin.node);
+    let mut without_log = admin.node.observe_cluster().reports;
+    without_log.retain(|_, report| report.lacks_raft_log);
     let needed = drives_needed_by_moves(layout);
     let (sources, has_damage) = (unmerged_sources(layout), count_damaged(admin) > 0);
     if !needed.is_empty() && state.jobs.controls.paused.contains(&JobKind::Relocation) {
@@ -405,7 +406,7 @@ fn list_drive_delays(drives: &Drives, admin: &ClusterAdmin, state: &State) -> Ve
                 "may have the missing shards of unreadable object versions; bring it back, or see \
                  `sarsen admin damage list`"
             }
-            _ if drive.lost && !drive.online && without_log.contains(&entry.node) => {
+            _ if drive.lost && !drive.online && without_log.contains_key(&entry.node) => {
                 "held its node's copy of the cluster state, so that node cannot vote until its data \
                  has moved and the node has restarted on its other drives"
             }

@@ -7,7 +7,6 @@ use cluster_state::{Command, JobsChange, ParityChange, State};
 use layout::{Facts, Layout, LayoutError};
 use maintenance::parity_status;
 use s3_types::{ErrorCode, S3Error};
-use server_node::fault_tolerance::reduced_parity;
 use server_node::layout_facts::{measure, observe};
 use server_node::local_node::LocalNode;
 
@@ -61,7 +60,7 @@ pub(super) async fn apply(
 
 fn describe(node: &LocalNode) -> ParityStatus {
     ParityStatus {
-        lowest_stored: reduced_parity(node),
+        lowest_stored: node.observe_cluster().reduced_parity(),
         ..parity_status(&node.cluster_state, &node.store)
     }
 }

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use admin_types::iam::PublicAccess;
 use admin_types::jobs::JobKind;
 use admin_types::standby::SiteStatus;
+use health::{NodeRisk, Uncertainty};
 use server_node::drives::sharing::SharedDisk;
 use server_node::node_facts::NodeFacts;
 
@@ -33,8 +34,9 @@ pub(crate) struct Facts {
     pub(crate) reduced_parity: Option<usize>,
     /// The most shards that an object lacks.
     pub(crate) missing_shards: usize,
-    /// Why the layout tolerates no node failure.
-    pub(crate) layout_warning: Option<&'static str>,
+    /// Why the cluster tolerates no node failure.
+    pub(crate) node_risk: Option<NodeRisk>,
+    pub(crate) uncertainty: Option<Uncertainty>,
     /// `None` after a timeout.
     pub(crate) public_buckets: Option<Vec<(String, PublicAccess)>>,
     /// `None` after a timeout.

@@ -139,7 +139,13 @@ const CASES: &[Case] = &[
     (Check::ReducedParity, |facts| facts.reduced_parity = Some(1)),
     (Check::NoParity, |facts| facts.parity = 0),
     (Check::NoNodeTolerance, |facts| {
-        facts.layout_warning = Some("two nodes")
+        facts.node_risk = Some(health::NodeRisk::StoredParity(1))
+    }),
+    (Check::CheckIncomplete, |facts| {
+        facts.uncertainty = Some(Uncertainty::Parity)
+    }),
+    (Check::ObjectsDegraded, |facts| {
+        facts.uncertainty = Some(Uncertainty::Shards)
     }),
     (Check::NodeOffline, |facts| {
         facts.offline_nodes.push("c".into())

@@ -5,7 +5,6 @@ use std::time::Duration;
 
 use release::VERSION;
 use rollout::{Gates, Goal, Participant, Phase, Rollout, RolloutState, Status, TaskResult};
-use server_telemetry::router::MonitoredNode;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::update::process::{Message, TrialState};
@@ -167,7 +166,7 @@ impl Updater {
         let deadline = Instant::now() + self.config.update.timeout / 4;
         // The probe depends on the other nodes, whose faults a forced rollout may be meant to fix.
         let is_optional =
-            !matches!(rollout.goal, Goal::Update(_)) || !self.node.health().is_writable();
+            !matches!(rollout.goal, Goal::Update(_)) || !self.node.assess().is_writable();
         if rollout.gates == Gates::Forced && is_optional {
             return Ok(());
         }

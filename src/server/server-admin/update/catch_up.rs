@@ -2,7 +2,7 @@
 //!
 //! Under load, the heal queues of all nodes are rarely empty at the same moment. It is enough that
 //! each slot was found healthy at some time after the node returned. Later writes that missed a
-//! drive are covered by [`LocalNode::can_spare`].
+//! drive are covered by [`LocalNode::stop_blocker`].
 
 use std::time::Duration;
 
@@ -58,11 +58,7 @@ impl CatchUpTracker {
         }
         // With a failed or full drive, or a lost object, slots are never verified. One whole scan is
         // then enough. The first of the two may have started before the node was back.
-        let rejects_writes = node
-            .health()
-            .sets
-            .iter()
-            .any(|set| set.read_only + set.full > 0);
+        let rejects_writes = node.health().cluster.has_unwritable_drives;
         let is_damaged = offline > 0 || rejects_writes || stats.lost() > 0;
         let is_caught_up = healer.all_slots_verified()
             || is_damaged && stats.heal_scans() >= self.scans_before + 2;

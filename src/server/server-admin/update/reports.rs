@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use health::StopBlocker;
 use proto::admin::{RolloutReport, RolloutReportRequest};
 use rollout::{NodeReport, Observation, ObservedNode, RolloutState, TaskResult};
 use server_node::drives::drive_handle::is_online;
-use server_telemetry::health::RaftMargin;
 use types::NodeId;
 
 use crate::update::Updater;
@@ -21,11 +21,8 @@ impl Updater {
         let node = &self.node;
         let result = self.result.lock().clone();
         let can_spare = |next| {
-            let health = node.health_for(next);
-            (
-                health.sets_serve_without_node() && node.can_spare(next),
-                health.raft_margin == RaftMargin::Spare,
-            )
+            let blocker = node.stop_blocker(next);
+            (blocker.is_none(), blocker != Some(StopBlocker::Raft))
         };
         let (sets_can_spare, raft_can_spare) = request
             .next_node

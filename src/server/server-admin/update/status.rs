@@ -6,11 +6,11 @@ use std::time::Duration;
 use admin_types::update::{NodeUpdateStatus, RolloutStatus, UpdateStatus};
 use bytes::Bytes;
 use cluster_state::FormatLevel;
+use health::NodeRisk;
 use release::{Bundle, HEADER_LEN_MAX, VERSION};
 use rollout::{Goal, Observation, ObservedNode, Phase, Rollout, Status};
 use s3_types::iso8601;
 use server_host::certs::trust::client_config;
-use server_node::fault_tolerance;
 use tokio::time::{Instant, timeout};
 use types::Timestamp;
 
@@ -51,7 +51,7 @@ impl Updater {
             can_finalize: is_unfinalized && state.check_can_finalize(&observation).is_ok(),
             rollback_version: state.previous_versions.last().cloned(),
             available_version: self.available_version().await,
-            downtime_warning: self.downtime_warning().map(str::to_owned),
+            downtime_warning: self.downtime_warning(),
             rollout: rollout.map(|rollout| RolloutStatus {
                 id: rollout.id,
                 kind: rollout.goal.name().to_owned(),
@@ -97,13 +97,22 @@ impl Updater {
         http_client::download(client_config(&self.config.webhooks.ca_paths), url, len_max).await
     }
 
-    /// Returns the effect of a restart, if the layout cannot spare a node even when it is healthy.
-    pub(crate) fn downtime_warning(&self) -> Option<&'static str> {
-        match self.node.admin_client {
-            None => Some("this deployment has a single node, so requests wait while it restarts"),
-            Some(_) => fault_tolerance::layout_warning(&self.node)
-                .map(|_| "this layout cannot spare a node, so requests fail while one is stopped"),
+    /// Returns the effect of a restart, if the deployment cannot spare a node even when it is healthy.
+    pub(crate) fn downtime_warning(&self) -> Option<String> {
+        if self.node.admin_client.is_none() {
+            return Some(
+                "this deployment has a single node, so requests wait while it restarts".into(),
+            );
         }
+        Some(match self.node.node_risk()? {
+            NodeRisk::StoredParity(parity) => format!(
+                "objects that are stored with EC:{parity} are unreadable while a node is stopped \
+                 (see `sarsen admin parity status`)"
+            ),
+            NodeRisk::TwoNodes | NodeRisk::Layout => {
+                "this layout cannot spare a node, so requests fail while one is stopped".to_owned()
+            }
+        })
     }
 }
 

@@ -35,8 +35,8 @@ pub trait ServingStatus: Send + Sync {
     /// Returns the failures of this node's self-check.
     fn faults(&self) -> Vec<String>;
 
-    /// See [`NodeStatus::missing_shards`].
-    fn missing_shards(&self) -> usize;
+    /// Returns this node's input to the health function.
+    fn report(&self) -> health::NodeReport;
 
     /// Returns the earliest certificate expiry, in seconds since the Unix epoch.
     fn certificate_expiry_s(&self) -> Option<u64>;
@@ -101,6 +101,7 @@ impl StatusPublisher {
             self.topology.registry(),
             &self.cluster_state.view().layout,
         );
+        let report = node.as_ref().map(|node| node.report());
         self.members.publish(&NodeStatus {
             format_levels: Some(FormatLevel::BASELINE.0..=FormatLevel::NEWEST.0),
             version: release::VERSION.to_owned(),
@@ -113,10 +114,8 @@ impl StatusPublisher {
             applied_index: *self.cluster_state.watch_applied().borrow(),
             staleness_s: self.cluster_state.staleness().as_secs(),
             faults: node.as_ref().map(|node| node.faults()).unwrap_or_default(),
-            missing_shards: node
-                .as_ref()
-                .map(|node| node.missing_shards())
-                .unwrap_or_default(),
+            missing_shards: report.as_ref().map_or(0, |report| report.missing_shards),
+            report,
             arguments: serde_json::to_string(&arguments).unwrap_or_default(),
             stored_secret: self.topology.secret_store.generation(),
             pinned_drives: self.topology.pinned_drives(),

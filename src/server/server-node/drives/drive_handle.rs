@@ -18,6 +18,7 @@ use server_host::clock_ms;
 use server_telemetry::storage_trace::{DriveTracer, TraceChannel, TracedReader};
 use types::{DataId, DeploymentId, DriveId, NodeId};
 
+use crate::bucket_usage::CommittedParities;
 use crate::cluster::registry::NO_NODE;
 use crate::drives::offline_drive::OfflineDrive;
 use crate::drives::sharing::find_backing;
@@ -51,6 +52,8 @@ pub struct DriveHandle {
     stores_state: AtomicBool,
     reattachments: AtomicU64,
     attached_at_ms: AtomicU64,
+    /// The parities of the objects and parts that were sent to it.
+    pub(crate) committed: CommittedParities,
     /// Traces the requests to a local drive.
     tracer: Option<DriveTracer>,
 }
@@ -110,6 +113,7 @@ impl DriveHandle {
             backend: RwLock::new(backend),
             reattachments: AtomicU64::new(0),
             attached_at_ms: AtomicU64::new(clock_ms()),
+            committed: CommittedParities::new(),
         }
     }
 
@@ -249,6 +253,7 @@ impl Drive for DriveHandle {
     }
 
     fn commit(&self, commit: Commit) -> DriveFuture<CommitAck> {
+        self.committed.record(&commit.record.header);
         self.call("storage.Commit", |drive| drive.commit(commit))
     }
 

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use cluster_state::{ChangeToken, Shared, State};
 use drive::{Drive, Status};
+use health::{DriveState, LayoutRows};
 use layout::Layout;
 use parking_lot::Mutex;
 use placement::{ConfiguredParity, StorageClasses};
 
 use crate::drives::discovery::Topology;
 use crate::drives::drive_handle::DriveHandle;
-use crate::drives::rows::{DistinctRow, LayoutRows, drives_to_read};
 
 /// The rows of the last layout, so that a probe does not derive them again.
 #[derive(Default)]
@@ -78,49 +78,29 @@ impl LayoutView {
             .filter(|(drive, _)| !self.rows.is_drained(*drive))
     }
 
-    /// Returns the status of each drive, by number.
-    pub(crate) fn statuses(&self, status: impl Fn(&DriveHandle) -> Status) -> Vec<Status> {
-        index_by_number(self.drives().map(|(drive, handle)| (drive, status(handle))))
+    /// Returns the state of each drive, by number. Removed drives are offline.
+    pub(crate) fn states(&self) -> Vec<DriveState> {
+        let mut states = Vec::new();
+        for (drive, handle) in self.drives() {
+            states.resize(drive.into(), DriveState::Offline);
+            states.push(match handle.status() {
+                Status::Online => DriveState::Online,
+                Status::Rebuilding => DriveState::Rebuilding,
+                Status::Full => DriveState::Full,
+                Status::ReadOnly => DriveState::ReadOnly,
+                Status::Offline(_) => DriveState::Offline,
+            });
+        }
+        states
     }
 
     /// Returns whether every row can be read.
     pub(crate) fn is_readable(&self) -> bool {
-        self.can_read(self.rows.iter(), None)
+        self.rows.is_readable(&self.states())
     }
 
     /// Returns whether every row of a drive can be read without it.
     pub(crate) fn can_rebuild(&self, drive: u16) -> bool {
-        let rows = self
-            .rows
-            .iter()
-            .filter(|row| row.drives().any(|member| member == drive));
-        self.can_read(rows, Some(drive))
+        self.rows.can_rebuild(&self.states(), drive)
     }
-
-    fn can_read<'a>(
-        &self,
-        mut rows: impl Iterator<Item = &'a DistinctRow>,
-        without: Option<u16>,
-    ) -> bool {
-        let statuses = self.statuses(DriveHandle::status);
-        let votes = |drive| {
-            let status = statuses.get(usize::from(drive));
-            Some(drive) != without
-                && matches!(
-                    status,
-                    Some(Status::Online | Status::Full | Status::ReadOnly)
-                )
-        };
-        rows.all(|row| row.count_voters(votes) >= drives_to_read(row.geometry))
-    }
-}
-
-/// Lists statuses that are ordered by drive number, and marks the gaps as offline.
-fn index_by_number(drives: impl Iterator<Item = (u16, Status)>) -> Vec<Status> {
-    let mut statuses = Vec::new();
-    for (drive, status) in drives {
-        statuses.resize_with(drive.into(), || Status::Offline("unknown".into()));
-        statuses.push(status);
-    }
-    statuses
 }

@@ -3,11 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use drive::LocalDrive;
+use health::LayoutRows;
 use membership::{DriveBacking, NodeDriveStatus};
 use server_host::disks::{boot_id, disk_names};
 use types::NodeId;
-
-use crate::drives::rows::LayoutRows;
 
 /// The most disks that are reported for one drive, to keep gossip messages small.
 const DISKS_MAX: usize = 16;

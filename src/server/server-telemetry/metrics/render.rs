@@ -4,13 +4,13 @@ use std::path::Path;
 
 use admin_types::tenants::{Activity, Scope};
 use admission::{AdmissionControl, Limit};
+use health::{Health, SetHealth};
 use lifecycle::ActionKind;
 use prometheus::core::Collector;
 use prometheus::proto::MetricType::{self, COUNTER, GAUGE, HISTOGRAM};
 use server_http::counters::Metrics;
 
 use crate::delivery::OutboxStats;
-use crate::health::SetHealth;
 use crate::metrics::page::{ListFormat, Page, Version, sample};
 use crate::metrics::process::ProcessStats;
 use crate::metrics::snapshot::{DriveSnapshot, HealSnapshot, MetricsSnapshot, Section};
@@ -334,7 +334,7 @@ fn cluster(page: &mut Page, snapshot: &MetricsSnapshot) {
     let all = drives().count();
     let (online_nodes, nodes) = snapshot.nodes;
     let sum = |bytes: fn(&DriveSnapshot) -> u64| -> u64 { drives().map(bytes).sum() };
-    let healthy = snapshot.health.is_writable();
+    let healthy = snapshot.health.cluster.is_writable();
     let (usable_total, usable_free) = snapshot.usable_bytes;
     let total = sum(|drive| drive.total_bytes);
     let free = sum(|drive| drive.free_bytes);
@@ -384,7 +384,7 @@ fn cluster(page: &mut Page, snapshot: &MetricsSnapshot) {
         "Free space on all drives, excluding parity.",
         usable_free,
     );
-    erasure_sets(page, &snapshot.health.sets);
+    erasure_sets(page, &snapshot.health.cluster);
     cluster_state_metrics(page, snapshot);
     rebuilding_drives(page, snapshot);
     heal(page, snapshot.heal);
@@ -528,7 +528,7 @@ fn heal(page: &mut Page, heal: HealSnapshot) {
 }
 
 fn rebuilding_drives(page: &mut Page, snapshot: &MetricsSnapshot) {
-    let count = snapshot.health.healing_drives;
+    let count = snapshot.health.cluster.healing_drives;
     page.gauge(
         "sarsen_drives_rebuilding",
         "Drives that are being rebuilt and do not count toward the read quorum.",
@@ -767,63 +767,51 @@ fn node_ca(page: &mut Page, version: cluster_state::CaVersion) {
     page.gauge("sarsen_node_ca_rotating", help, is_rotating);
 }
 
-/// Writes the health of each erasure set under MinIO's metric names. Of several rows with the same
-/// ID, each metric has the worst value.
-fn erasure_sets(page: &mut Page, sets: &[SetHealth]) {
+/// Writes the health of each erasure set under MinIO's metric names.
+fn erasure_sets(page: &mut Page, health: &Health) {
     type Value = fn(&SetHealth) -> usize;
     let families: [(&str, &str, Value); 9] = [
         ("read_tolerance", "Drives that may fail for reads.", |set| {
-            set.read_tolerance().unwrap_or(0)
+            set.read.map_or(0, |read| read.drives)
         }),
         (
             "write_tolerance",
             "Drives that may fail for writes.",
-            |set| set.write_tolerance().unwrap_or(0),
+            |set| set.write.map_or(0, |write| write.drives),
         ),
         ("write_health", "1 if a set can be written.", |set| {
-            usize::from(set.is_writable())
+            usize::from(set.write.is_some())
         }),
         ("online_drives", "Online drives of a set.", |set| set.online),
         ("healing_drives", "Rebuilding drives of a set.", |set| {
             set.healing
         }),
-        (
-            "read_quorum",
-            "Drives that a read needs.",
-            SetHealth::read_quorum,
-        ),
+        ("read_quorum", "Drives that a read needs.", |set| {
+            set.read_quorum
+        }),
         ("write_quorum", "Drives that a write needs.", |set| {
-            set.write_quorum(set.online)
+            set.write_quorum
         }),
         ("read_health", "1 if a set can be read.", |set| {
-            usize::from(set.is_readable())
+            usize::from(set.read.is_some())
         }),
         ("status", "1 if a set can be written.", |set| {
-            usize::from(set.is_writable())
+            usize::from(set.write.is_some())
         }),
     ];
     for (suffix, help, value) in families {
         let name = format!("minio_cluster_health_erasure_set_{suffix}");
-        let is_higher_worse = matches!(suffix, "healing_drives" | "write_quorum");
-        let samples = sets.chunk_by(|a, b| a.id == b.id).filter_map(|rows| {
-            let set = rows.first()?.id.to_string();
-            let values = rows.iter().map(value);
-            let worst = if is_higher_worse {
-                values.max()
-            } else {
-                values.min()
-            };
-            Some(sample(&[("pool", "0"), ("set", &set)], worst? as f64))
+        let samples = health.sets.iter().map(|(id, set)| {
+            sample(
+                &[("pool", "0"), ("set", &id.to_string())],
+                value(set) as f64,
+            )
         });
         page.family(&name, GAUGE, help, samples);
     }
-    let quorum = sets.iter().map(|set| set.write_quorum(set.online)).max();
+    let quorum = health.weakest_set().write_quorum;
     let help = "Highest write quorum of any set.";
-    page.gauge(
-        "minio_cluster_write_quorum",
-        help,
-        quorum.unwrap_or(0) as u64,
-    );
+    page.gauge("minio_cluster_write_quorum", help, quorum as u64);
 }
 
 fn node_process(page: &mut Page, metrics: &Metrics) {

@@ -360,6 +360,11 @@ impl LocalDrive {
         self.shared.health.is_failed()
     }
 
+    /// Returns whether the drive has no space for objects. Its status hides that during a rebuild.
+    pub fn is_full(&self) -> bool {
+        self.shared.health.is_full()
+    }
+
     /// Returns the rebuild state, even if the drive is offline.
     pub fn rebuild_state(&self) -> RebuildState {
         self.shared.health.rebuild_state()

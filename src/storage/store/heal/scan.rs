@@ -365,6 +365,9 @@ impl HealScan {
         let start_key = std::mem::take(&mut self.start_key);
         let from_start = start_key.is_empty();
         let held = namespace.leaseholder.leases();
+        for lease in held.iter().filter(|_| from_start) {
+            namespace.begin_tracking_scan(*lease);
+        }
         let leases = raise_fences(namespace, held.clone()).await;
         // These objects are committed, so this scan finds them.
         namespace.rescan.take_moved_parts();
@@ -415,6 +418,11 @@ impl HealScan {
         };
         if progress.from_start {
             progress.record_pending_work(namespace, complete);
+            for (lease, _) in &progress.leases {
+                let slot = lease.fence.slot;
+                let has_gap = slots.contains(slot) && !complete.contains(slot);
+                namespace.finish_tracking_scan(*lease, has_gap);
+            }
             let leases_unchanged =
                 !progress.leases.is_empty() && progress.leases.iter().all(|held| is_current(&held));
             if progress.sample.is_none() && !(is_complete && leases_unchanged) {

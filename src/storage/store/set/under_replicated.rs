@@ -2,7 +2,8 @@
 //!
 //! An acknowledged write survives the loss of one node, but may lack shards until it is healed. The
 //! leaseholder tracks such writes and heals them first when a node is about to stop. The list is
-//! kept in memory; after a restart, a heal scan finds them again.
+//! kept in memory; after a restart, a heal scan finds them again. Each slot records the drives for
+//! which the list is complete.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,16 +13,17 @@ use drive::{RecordKey, Status};
 use parking_lot::Mutex;
 use quorum::DriveMask;
 use tokio::time::Instant;
-use types::{RecordHeader, RecordKind, Slot};
+use types::{Epoch, RecordHeader, RecordKind, Slot};
 
 use crate::error::Error;
 use crate::protocol::heal::KeyHealReport;
 use crate::set::ErasureSet;
+use crate::set::leaseholder::Lease;
 use crate::set::namespace::Namespace;
 
 /// The limit for each row's worth of drives. Keys that are evicted are left to the heal scan.
 const MAX_TRACKED_KEYS: usize = 10_000;
-/// A key whose heal has failed for this long no longer keeps a node from stopping.
+/// A key whose heal has failed for this long is evicted, so that it delays no shutdown.
 const HEAL_FAILURE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Where the shards of a key are known to be.
@@ -58,13 +60,38 @@ impl ReplicationState {
     }
 }
 
+/// The positions of a slot on which every version that lacks a shard is tracked.
+#[derive(Clone, Copy)]
+struct Coverage {
+    /// The grant for which this holds. Other leaseholders keep their own lists.
+    epoch: Epoch,
+    /// `None` until a heal scan has ended.
+    scanned: Option<DriveMask>,
+    /// Those that the running heal scan will add.
+    scanning: DriveMask,
+}
+
 #[derive(Default)]
 struct Inner {
+    coverage: BTreeMap<Slot, Coverage>,
+    /// Whether an eviction has reduced the coverage, which only a heal scan restores.
+    has_evicted: bool,
     entries: BTreeMap<Arc<RecordKey>, ReplicationState>,
     /// The number of drives in use, divided by the width of a row.
     scale: usize,
     /// The keys to heal first.
     urgent: Vec<Arc<RecordKey>>,
+}
+
+impl Inner {
+    /// Records that a key is no longer tracked, although it may still lack shards.
+    fn note_eviction(&mut self, state: ReplicationState) {
+        self.has_evicted = true;
+        if let Some(coverage) = self.coverage.get_mut(&state.slot) {
+            coverage.scanned = coverage.scanned.map(|all| all.intersection(state.drives));
+            coverage.scanning = coverage.scanning.intersection(state.drives);
+        }
+    }
 }
 
 /// The under-replicated keys of a namespace.
@@ -77,12 +104,14 @@ impl UnderReplicated {
     }
 
     fn insert(&self, record_key: &Arc<RecordKey>, state: ReplicationState) {
-        let Inner { entries, scale, .. } = &mut *self.0.lock();
-        if entries.len() >= MAX_TRACKED_KEYS * (*scale).max(1) && !entries.contains_key(record_key)
+        let inner = &mut *self.0.lock();
+        if inner.entries.len() >= MAX_TRACKED_KEYS * inner.scale.max(1)
+            && !inner.entries.contains_key(record_key)
+            && let Some((_, evicted)) = inner.entries.pop_first()
         {
-            entries.pop_first();
+            inner.note_eviction(evicted);
         }
-        let merged = entries.entry(Arc::clone(record_key)).or_insert(state);
+        let merged = inner.entries.entry(Arc::clone(record_key)).or_insert(state);
         merged.drives = merged.drives.intersection(state.drives);
         merged.needed = merged.needed.max(state.needed);
         merged.tracked_at = Instant::now();
@@ -126,6 +155,11 @@ impl UnderReplicated {
         entries.retain(|_, state| state.tracked_at.elapsed() < HEAL_FAILURE_TIMEOUT);
     }
 
+    /// Returns whether a key was evicted since the last call.
+    pub(crate) fn take_eviction(&self) -> bool {
+        std::mem::take(&mut self.0.lock().has_evicted)
+    }
+
     pub(crate) fn any_urgent(&self) -> bool {
         !self.0.lock().urgent.is_empty()
     }
@@ -140,7 +174,8 @@ impl UnderReplicated {
     ) -> Result<KeyHealReport, Error> {
         let before = self.0.lock().entries.get(record_key).copied();
         let report = heal.await;
-        let entries = &mut self.0.lock().entries;
+        let inner = &mut *self.0.lock();
+        let entries = &mut inner.entries;
         let Some(state) = entries
             .get_mut(record_key)
             .filter(|current| Some(**current) == before)
@@ -160,7 +195,11 @@ impl UnderReplicated {
                     .get_or_insert_with(Instant::now)
                     .elapsed()
                     < HEAL_FAILURE_TIMEOUT => {}
-            Err(_) => _ = entries.remove(record_key),
+            Err(_) => {
+                let evicted = *state;
+                entries.remove(record_key);
+                inner.note_eviction(evicted);
+            }
         }
         report
     }
@@ -223,6 +262,63 @@ impl ErasureSet {
 }
 
 impl Namespace {
+    /// Records that a heal scan of a slot starts at its first key.
+    pub(crate) fn begin_tracking_scan(self: &Arc<Self>, lease: Lease) {
+        let slot = lease.fence.slot;
+        let scanning = self.set(slot).counted_drives();
+        let all = &mut self.under_replicated.0.lock().coverage;
+        let current = all.get(&slot).filter(|known| known.epoch == lease.epoch);
+        let coverage = Coverage {
+            epoch: lease.epoch,
+            scanned: current.and_then(|known| known.scanned),
+            scanning,
+        };
+        all.insert(slot, coverage);
+    }
+
+    /// Records the end of that scan. `has_gap` is whether any drive was not read to its end.
+    pub(crate) fn finish_tracking_scan(self: &Arc<Self>, lease: Lease, has_gap: bool) {
+        let slot = lease.fence.slot;
+        let counted = self.set(slot).counted_drives();
+        let all = &mut self.under_replicated.0.lock().coverage;
+        let current = all
+            .get_mut(&slot)
+            .filter(|known| known.epoch == lease.epoch);
+        if let Some(coverage) = current {
+            let read = coverage.scanning.intersection(counted);
+            // Unless an absent drive explains the gap, any drive may have caused it.
+            if !has_gap || read.len() < self.width() {
+                coverage.scanned = Some(coverage.scanned.map_or(read, |known| known.union(read)));
+            }
+        }
+    }
+
+    /// Returns the most online drives of a held slot on which untracked versions may lack shards, or
+    /// `None` if a slot has not been scanned.
+    pub(crate) fn unscanned_drives(self: &Arc<Self>) -> Option<usize> {
+        let coverage = self.under_replicated.0.lock().coverage.clone();
+        let mut most = 0;
+        for lease in self.leaseholder.leases() {
+            let slot = lease.fence.slot;
+            let current = coverage
+                .get(&slot)
+                .filter(|known| known.epoch == lease.epoch);
+            let scanned = current?.scanned?;
+            if scanned.len() < self.width() {
+                most = most.max(self.set(slot).counted_drives().without(scanned).len());
+            }
+        }
+        Some(most)
+    }
+
+    /// Returns whether any tracked version in this process's slots matches `predicate`.
+    pub(crate) fn any_tracked(&self, predicate: impl Fn(&ReplicationState) -> bool) -> bool {
+        let states = Vec::from_iter(self.under_replicated.0.lock().entries.values().copied());
+        states
+            .iter()
+            .any(|state| self.leaseholder.holds(state.slot) && predicate(state))
+    }
+
     /// Returns how many fewer drive failures the weakest tracked version in this process's slots
     /// tolerates than a complete version of the standard class.
     pub(crate) fn missing_shards(self: &Arc<Self>) -> usize {

@@ -24,6 +24,7 @@ use crate::protocol::messages::{ForwardedRequest, ForwardedResponse, KeyOp};
 use crate::record::location::locate_record;
 use crate::set::heal_queue::QueuedHeal;
 use crate::set::namespace::Namespace;
+use crate::set::under_replicated::ReplicationState;
 use crate::set::unhealed::{decode_entry, encode_checkpoint};
 use crate::store::Store;
 
@@ -43,6 +44,17 @@ type KeyPage = Vec<(BucketId, ObjectKey)>;
 #[derive(Clone, Copy)]
 pub struct Healer<'a> {
     pub(crate) store: &'a Store,
+}
+
+/// Returns whether a tracked version is readable without the offline and the stopping drives.
+fn survives(
+    namespace: &Namespace,
+    tracked: &ReplicationState,
+    is_stopping: impl Fn(u16) -> bool,
+) -> bool {
+    tracked.is_readable_from(namespace.rows.row(tracked.slot).select(|state, member| {
+        state != PositionState::Vacant && !member.is_offline() && !is_stopping(member.number)
+    }))
 }
 
 impl<'a> Healer<'a> {
@@ -204,12 +216,9 @@ impl<'a> Healer<'a> {
     ///
     /// A scan is also needed after a lease grant or a drive admission.
     pub fn take_scan_due(self) -> bool {
-        let due = self
-            .store
-            .namespaces
-            .all()
-            .into_iter()
-            .filter(|namespace| namespace.heal_queue.take_scan_request());
+        let due = self.store.namespaces.all().into_iter().filter(|namespace| {
+            namespace.heal_queue.take_scan_request() | namespace.under_replicated.take_eviction()
+        });
         let used = self.store.namespaces_in_use();
         due.count() > 0
             || used
@@ -362,19 +371,12 @@ impl<'a> Healer<'a> {
     }
 
     /// Returns whether stopping some drives would make a version that this process committed
-    /// unreadable, and prioritises the heal of such versions.
+    /// unreadable, although heal could prevent that now. Prioritises the heal of such versions.
     ///
     /// `is_stopping` receives a drive number.
     pub fn depends_on_drives(self, is_stopping: impl Fn(u16) -> bool) -> bool {
         let depends = |namespace: &&Arc<Namespace>| {
-            let remaining = |slot| {
-                namespace.rows.row(slot).select(|state, member| {
-                    state != PositionState::Vacant
-                        && !member.is_offline()
-                        && !is_stopping(member.number)
-                })
-            };
-            namespace.prioritize_heal(|state| !state.is_readable_from(remaining(state.slot)))
+            namespace.prioritize_heal(|state| !survives(namespace, state, &is_stopping))
         };
         self.store
             .namespaces_in_use()
@@ -382,6 +384,25 @@ impl<'a> Healer<'a> {
             .filter(depends)
             .count()
             > 0
+    }
+
+    /// Like [`Self::depends_on_drives`], including the versions that heal cannot improve now.
+    pub fn needs_drives(self, is_stopping: impl Fn(u16) -> bool) -> bool {
+        let needs = |namespace: &Arc<Namespace>| {
+            namespace.any_tracked(|state| !survives(namespace, state, &is_stopping))
+        };
+        self.depends_on_drives(&is_stopping) || self.store.namespaces_in_use().iter().any(needs)
+    }
+
+    /// Returns the most online drives of a row on which versions may lack shards without being
+    /// tracked: those that were absent during the last heal scan, or whose list has overflowed.
+    ///
+    /// Returns `None` until a heal scan has ended under each lease of this process.
+    pub fn unscanned_drives(self) -> Option<usize> {
+        let used = self.store.namespaces_in_use();
+        used.iter().try_fold(0, |most: usize, namespace| {
+            Some(most.max(namespace.unscanned_drives()?))
+        })
     }
 
     /// Returns whether any under-replicated version can be healed now, and prioritises it. A

@@ -1,9 +1,9 @@
 use std::time::Duration;
 
-use types::Geometry;
+use health::WriteBlocker;
 
 use super::*;
-use crate::health::{HealthView, Phase, RaftMargin, SetHealth};
+use crate::health::{HealthView, Phase};
 
 const SNAPSHOTS: cluster_state::SnapshotStats = cluster_state::SnapshotStats {
     bytes: 5000,
@@ -13,16 +13,12 @@ const SNAPSHOTS: cluster_state::SnapshotStats = cluster_state::SnapshotStats {
 
 fn set_health() -> SetHealth {
     SetHealth {
-        id: 1,
-        geometry: Geometry::new(1, 1).unwrap(),
         online: 1,
-        local: 1,
-        healing: 0,
-        local_healing: 0,
-        read_only: 0,
-        local_read_only: 0,
-        full: 0,
-        local_full: 0,
+        healing: 1,
+        read_quorum: 1,
+        write_quorum: 2,
+        read: Some(Default::default()),
+        write: None,
     }
 }
 
@@ -58,10 +54,11 @@ fn test_snapshot() -> MetricsSnapshot {
         server: "127.0.0.1:9000".to_owned(),
         health: HealthView {
             phase: Phase::Serving,
-            sets: vec![set_health()],
-            healing_drives: 0,
-            raft_margin: RaftMargin::Spare,
-            blocker: None,
+            cluster: Health {
+                sets: [(1, set_health())].into(),
+                write_blocker: Some(WriteBlocker::NoWriteQuorum),
+                ..Health::default()
+            },
             default_classes: true,
         },
         drives: vec![drive("/d1", true), drive("/d2", false)],
@@ -171,17 +168,8 @@ fn requests_are_counted_by_operation_and_outcome() {
 }
 
 #[test]
-fn set_metrics_report_the_weakest_row() {
-    let mut snapshot = test_snapshot();
-    snapshot.health.sets.insert(
-        0,
-        SetHealth {
-            online: 2,
-            healing: 1,
-            ..set_health()
-        },
-    );
-    let page = render(Section::Cluster, &Metrics::new(), &snapshot);
+fn set_metrics_report_drives_and_status() {
+    let page = render(Section::Cluster, &Metrics::new(), &test_snapshot());
     let set = "{pool=\"0\",set=\"1\",server=\"127.0.0.1:9000\"}";
     for (name, expected) in [
         ("status", 0.0),

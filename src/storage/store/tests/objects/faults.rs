@@ -342,7 +342,6 @@ async fn writes_get_more_parity_while_drives_are_offline() {
         matches!(rejected, Err(Error::Unavailable(_))),
         "{rejected:?}"
     );
-    assert!(!store.is_writable());
 }
 
 #[tokio::test(start_paused = true)]

@@ -136,3 +136,56 @@ async fn failing_keys_are_retried_fairly_and_expire() {
     }
     assert!(!store.healer().has_under_replicated());
 }
+
+async fn scan(store: &Store) {
+    let mut scan = store.healer().scan(None);
+    while scan.step().await {}
+}
+
+#[tokio::test(start_paused = true)]
+async fn list_is_complete_only_for_the_drives_that_a_scan_has_read() {
+    let fixture = Fixture::new(4, 2);
+    let store = fixture.store(1);
+    put(&store, "k", &content(SIZE, 1)).await;
+    assert_eq!(store.healer().unscanned_drives(), None);
+    fixture.drives[5].inject_fault(Fault::Offline);
+    scan(&store).await;
+    assert_eq!(store.healer().unscanned_drives(), Some(0));
+    fixture.drives[5].clear_fault(Fault::Offline);
+    assert_eq!(store.healer().unscanned_drives(), Some(1));
+    scan(&store).await;
+    assert_eq!(store.healer().unscanned_drives(), Some(0));
+}
+
+#[tokio::test(start_paused = true)]
+async fn evicted_version_leaves_its_drive_unscanned() {
+    let fixture = Fixture::new(4, 2);
+    let store = fixture.store(1);
+    scan(&store).await;
+    with_last_drive_stalled(&fixture, put(&store, "k", &content(SIZE, 1))).await;
+    let four = &fixture.drives[..4];
+    four.iter()
+        .for_each(|drive| drive.inject_fault(Fault::Offline));
+    for _ in 0..2 {
+        assert!(store.healer().has_under_replicated());
+        store.healer().heal_next().await.unwrap().unwrap_err();
+        tokio::time::sleep(Duration::from_secs(60)).await;
+    }
+    four.iter()
+        .for_each(|drive| drive.clear_fault(Fault::Offline));
+    assert!(!store.healer().has_under_replicated() && store.healer().take_scan_due());
+    assert_eq!(store.healer().unscanned_drives(), Some(1));
+    scan(&store).await;
+    assert_eq!(store.healer().unscanned_drives(), Some(0));
+    assert!(survives_two_offline(&fixture, &store).await);
+}
+
+#[tokio::test(start_paused = true)]
+async fn drives_are_needed_for_a_version_that_heal_cannot_improve() {
+    let fixture = Fixture::new(4, 2);
+    let store = fixture.store(1);
+    with_last_drive_stalled(&fixture, put(&store, "k", &content(SIZE, 1))).await;
+    fixture.drives[5].inject_fault(Fault::Full);
+    assert!(store.healer().needs_drives(|drive| drive < 2));
+    assert!(!store.healer().needs_drives(|drive| drive < 1));
+}

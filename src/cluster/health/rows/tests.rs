@@ -1,6 +1,9 @@
+use std::sync::Arc;
+
 use layout::{Arrival, ArrivalPhase, DriveRole, Previous};
 
 use super::*;
+use crate::{Cluster, Health, assess};
 
 fn rows_of(layout: &Layout) -> LayoutRows {
     LayoutRows::new(layout, ConfiguredParity::default())
@@ -14,20 +17,16 @@ fn layout_with(first_row: [u16; 4]) -> Layout {
     layout
 }
 
-fn statuses(offline: &[u16]) -> Vec<Status> {
-    let mut statuses = vec![Status::Online; 9];
-    for drive in offline {
-        statuses[usize::from(*drive)] = Status::Offline("".into());
-    }
-    statuses
+fn health(layout: &Layout, offline: &[u16]) -> Health {
+    let cluster = Cluster::healthy(Arc::new(rows_of(layout)));
+    assess(&cluster.without_drives(|drive| offline.contains(&drive)))
 }
 
-/// Returns the set number, online drives and rebuilding drives of each entry.
+/// Returns the number, online drives and rebuilding drives of each set.
 fn counts(layout: &Layout, offline: &[u16]) -> Vec<(u16, usize, usize)> {
-    let health = rows_of(layout).health(&statuses(offline), None);
-    let mut counts = Vec::from_iter(health.iter().map(|set| (set.id, set.online, set.healing)));
-    counts.sort_unstable();
-    counts
+    let sets = health(layout, offline).sets.into_iter();
+    sets.map(|(id, set)| (id, set.online, set.healing))
+        .collect()
 }
 
 #[test]
@@ -42,7 +41,7 @@ fn unchanged_layout_has_one_entry_per_set_and_ignores_a_spare_drive() {
 fn row_across_sets_can_fail_while_each_set_has_quorum() {
     assert_eq!(
         counts(&layout_with([0, 1, 4, 5]), &[0, 1, 4]),
-        [(0, 1, 0), (0, 2, 0), (1, 1, 0), (1, 3, 0)]
+        [(0, 1, 0), (1, 1, 0)]
     );
 }
 
@@ -64,7 +63,7 @@ fn arriving_position_counts_by_its_phase() {
             },
         );
         assert_eq!(counts(&layout, &[]).last(), Some(&(2, online, healing)));
-        assert_eq!(rows_of(&layout).count_healing(&statuses(&[])), healing);
+        assert_eq!(health(&layout, &[]).healing_drives, healing);
     }
 }
 
@@ -102,9 +101,7 @@ fn change_of_width_counts_the_rows_that_may_have_keys() {
         let rows = rows_of(&layout);
         assert!(rows.holds_data(0) && rows.holds_data(4));
         assert_eq!(Vec::from_iter(rows.space_by_row(|_| Some(100))), [(100, 4)]);
-        rows.health(&statuses(offline), None)
-            .iter()
-            .all(SetHealth::is_readable)
+        health(&layout, offline).is_readable
     };
     assert!(is_readable(true, &[0, 1], &[0, 1, 4, 6]));
     assert!(!is_readable(true, &[0, 1], &[4, 5]));
