@@ -55,6 +55,7 @@ pub(crate) fn read(
             drives: drives.collect::<Result<_, _>>()?,
             args: group.args,
             width: group.width,
+            is_width_set: group.is_width_set,
             problem: group.problem,
         });
     }

@@ -18,6 +18,8 @@ pub struct DriveGroup<D = String> {
     pub drives: Vec<D>,
     /// The width of a layout over these drives alone, from 1 to 16.
     pub width: u8,
+    /// Whether the operator has set that width.
+    pub is_width_set: bool,
     /// Why the group cannot be part of a new deployment. It may still be part of an existing one.
     pub problem: Option<Error>,
 }
@@ -60,6 +62,7 @@ pub fn parse_groups(
             args,
             drives,
             width: u8::try_from(width).unwrap_or(u8::MAX),
+            is_width_set: set_drives.is_some(),
             problem,
         });
     }
@@ -88,12 +91,7 @@ pub fn expand_drives(arguments: &[String]) -> Result<Vec<String>, Error> {
     Ok(drives)
 }
 
-/// Validates the `requested` set size, or chooses the largest one that divides `drives`.
-///
-/// A chosen size is also a multiple or divisor of the leftmost range's length, so that all hosts of
-/// a set contribute equally many drives. A single drive forms a set of one. If there is no such
-/// size, or it would have only one parity drive although many drives are available, the largest is
-/// chosen.
+/// Validates the `requested` set size, or chooses one.
 fn choose_set_size(
     argument: &str,
     drives: usize,
@@ -112,8 +110,17 @@ fn choose_set_size(
             set_drives: requested,
         });
     }
+    Ok(automatic_set_size(drives, leftmost))
+}
+
+/// Returns the largest set size that divides `drives`.
+///
+/// It is also a multiple or divisor of the leftmost range's length, so that all hosts of a set
+/// contribute equally many drives. A single drive forms a set of one. If there is no such size, or it
+/// would have only one parity drive although many drives are available, the largest is chosen.
+pub(crate) fn automatic_set_size(drives: usize, leftmost: Option<usize>) -> usize {
     if drives == 1 {
-        return Ok(1);
+        return 1;
     }
     let symmetric = |size: &usize| match leftmost {
         None => true,
@@ -125,7 +132,7 @@ fn choose_set_size(
     let size = divisors
         .find(symmetric)
         .filter(|size| *size >= 4 || drives <= largest);
-    Ok(size.unwrap_or(largest))
+    size.unwrap_or(largest)
 }
 
 #[cfg(test)]

@@ -27,6 +27,7 @@ mod locate;
 mod parity;
 mod planner;
 mod rows;
+mod spread;
 
 pub use ellipses::expand;
 pub use error::Error;
@@ -36,3 +37,4 @@ pub use locate::{Location, drive_of, locate, shard_on};
 pub use parity::{ConfiguredParity, Parity, StorageClasses};
 pub use planner::{Capacity, Move, Plan, PlanError, PlanRequest, plan_layout};
 pub use rows::{DomainLevel, DomainLimits, DriveSpec, Row, Tolerance, drives_per_node};
+pub use spread::{NodeSpread, NodeSurvival};

@@ -68,8 +68,8 @@ pub struct StorageClasses {
 impl StorageClasses {
     /// Like [`Self::new`], for sets in which one node has up to `node_drives` drives.
     ///
-    /// The default parity is raised to cover that node if the other nodes have a majority of the
-    /// set.
+    /// The default parity is raised to cover that node if the other nodes have at least half of
+    /// the set.
     ///
     /// # Errors
     ///
@@ -81,7 +81,7 @@ impl StorageClasses {
         reduced: Option<Parity>,
     ) -> Result<Self, Error> {
         let default = Self::new(set_drives, None, None)?.standard.parity();
-        let is_raised = node_drives > default && 2 * node_drives < set_drives;
+        let is_raised = node_drives > default && 2 * node_drives <= set_drives;
         let raised = u8::try_from(node_drives).ok().filter(|_| is_raised);
         Self::new(set_drives, standard.or(raised.map(Parity)), reduced)
     }
@@ -226,15 +226,15 @@ mod tests {
     }
 
     #[test]
-    fn default_parity_covers_one_of_three_nodes() {
+    fn default_parity_covers_a_node_with_up_to_half_of_the_set() {
         let chosen = |set_drives, node_drives, standard| {
             let classes = StorageClasses::for_node_layout(set_drives, node_drives, standard, None);
             classes.unwrap().standard.parity()
         };
         assert_eq!((chosen(15, 5, None), chosen(15, 5, parity("EC:4"))), (5, 4));
         assert_eq!(
-            [1, 4, 6, 8, 16].map(|node_drives| chosen(16, node_drives, None)),
-            [4, 4, 6, 4, 4]
+            [1, 4, 6, 8, 9, 16].map(|node_drives| chosen(16, node_drives, None)),
+            [4, 4, 6, 8, 4, 4]
         );
     }
 

@@ -15,12 +15,12 @@ use layout::{DriveRole, Edits, Labels, Layout};
 use serde::{Deserialize, Serialize};
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::registry::{Arguments, Registry, short_hash};
+use crate::cluster::registry::{Arguments, Code, Registry, short_hash};
 use crate::cluster::registry_admin::{
     commit_additions, is_group_drained, live_peers, read_registry, remove_drives,
 };
 use crate::cluster::registry_sync::commit_registry;
-use crate::drives::initial_layout::default_code;
+use crate::drives::initial_layout::codes_for_growth;
 use crate::drives::status::counts_toward_quorum;
 use crate::layout_planning::{PlanningError, apply_edits};
 use crate::local_node::LocalNode;
@@ -96,21 +96,6 @@ fn has_role(layout: &Layout, drive: u16, role: DriveRole) -> bool {
     layout
         .drive(drive)
         .is_some_and(|entry| entry.role == role && !entry.is_lost)
-}
-
-/// Returns the edits that fill the spare drives. A layout without parity also gets the `width` of
-/// their group, because more drives would only make a loss more likely.
-fn automatic_edits(layout: &Layout, width: u8) -> Edits {
-    let usable = layout
-        .drives
-        .iter()
-        .filter(|entry| matches!(entry.role, DriveRole::Active | DriveRole::Spare));
-    let code = default_code(width, &Vec::from_iter(usable.map(|entry| entry.node)));
-    Edits {
-        geometry: (layout.parity == 0 && width > layout.width)
-            .then(|| code.geometry(<_>::default())),
-        ..Edits::default()
-    }
 }
 
 /// A condition that is logged once for as long as it lasts.
@@ -351,8 +336,9 @@ impl ArgumentSync<'_> {
             return self.notices.push(Notice::AwaitingDrive { drive });
         }
         let width = groups().map(|group| group.width).max().unwrap_or(0);
+        let codes = codes_for_growth(&state.layout, width, self.node.store.parity());
         if !spares.is_empty()
-            && let Err(error) = self.plan(automatic_edits(&state.layout, width)).await
+            && let Err(error) = self.plan(codes).await
         {
             return self.note_failure("plan the use of the new drives", error);
         }
@@ -364,12 +350,28 @@ impl ArgumentSync<'_> {
         commit_registry(cluster_state, state, &registry).await;
     }
 
-    /// Applies `edits`, unless they lower the fault tolerance. Fails if it should be called again.
-    async fn plan(&mut self, edits: Edits) -> Result<(), String> {
+    /// Fills the spare drives with the first of `codes` that has a plan, unless that lowers the fault
+    /// tolerance. Fails if it should be called again.
+    async fn plan(&mut self, codes: Vec<Option<Code>>) -> Result<(), String> {
         self.failed_plan
             .take_if(|(at, _)| at.elapsed() >= PLAN_RETRY_INTERVAL);
         if self.failed_plan.is_none() {
-            match apply_edits(self.node, edits).await {
+            let mut result = Ok(());
+            for code in codes {
+                let edits = Edits {
+                    geometry: code.map(|code| code.geometry(<_>::default())),
+                    ..Edits::default()
+                };
+                result = apply_edits(self.node, edits).await;
+                // Other errors are transient, and no reason to settle for a weaker code.
+                if !matches!(
+                    result,
+                    Err(PlanningError::LowersTolerance | PlanningError::Preview(_))
+                ) {
+                    break;
+                }
+            }
+            match result {
                 Ok(()) => tracing::info!("moving data to the new drives"),
                 Err(PlanningError::LowersTolerance) => tracing::warn!(
                     "the new drives stay spares, because using them would lower the fault tolerance; see `sarsen admin layout plan`"

@@ -110,7 +110,7 @@ impl Registry {
     /// Fails if the arguments or the configured parity do not allow a layout.
     pub(crate) fn seed(config: &Config) -> Result<Self, placement::Error> {
         let mut registry = Self {
-            code: choose_code(&config.drive_groups),
+            code: choose_code(&config.drive_groups, config.parity),
             ..Self::default()
         };
         let mut numbers = 0..u16::MAX;

@@ -1,10 +1,10 @@
-//! Chooses the erasure code and the rows of a new deployment.
+//! Chooses the erasure code and the rows of a new deployment, and the code of a growing one.
 
 use std::collections::BTreeSet;
 
-use layout::{DriveFacts, Edits, Facts, Layout, LayoutChange};
+use layout::{DriveFacts, DriveRole, Edits, Facts, Layout, LayoutChange};
 use membership::NodeDriveStatus;
-use placement::{StorageClasses, drives_per_node};
+use placement::{ConfiguredParity, NodeSpread, NodeSurvival, drives_per_node};
 use server_config::DriveGroup;
 use types::{Geometry, NodeId, Slot};
 
@@ -16,31 +16,85 @@ const EQUAL_CAPACITY_PERCENT: u64 = 10;
 /// The capacity of each drive in plans that do not depend on sizes.
 const NOMINAL_CAPACITY: u64 = 1 << 40;
 
-/// Returns the code with the default parity for rows of `width`, given the node of each drive.
-pub(crate) fn default_code(width: u8, nodes: &[u64]) -> Code {
-    let counts = drives_per_node(nodes.iter().copied().map(NodeId::new));
-    let fills_row =
-        |limit: &usize| counts.iter().map(|count| count.min(limit)).sum::<usize>() >= width.into();
-    let node_drives = (1..=width.into()).find(fills_row).unwrap_or(0);
-    let classes = StorageClasses::for_node_layout(width.into(), node_drives, None, None).ok();
-    let parity = classes.and_then(|classes| u8::try_from(classes.standard.parity()).ok());
+/// Returns the code with the default parity for rows of `width`.
+fn default_code(width: u8, spread: &NodeSpread) -> Code {
     Code {
         width,
-        parity: parity.unwrap_or(0),
+        parity: spread.default_parity(width),
     }
 }
 
-/// Returns the code for all drives of `groups`. It has the width of the widest group with which as
-/// many nodes may fail as in the first group alone.
-pub(crate) fn choose_code(groups: &[DriveGroup]) -> Code {
-    let Some(first) = groups.first() else {
-        return Code::default();
-    };
-    let nodes_of =
-        |group: &DriveGroup| Vec::from_iter(group.drives.iter().map(|drive| drive.node.as_u64()));
+fn nodes_of(group: &DriveGroup) -> Vec<u64> {
+    Vec::from_iter(group.drives.iter().map(|drive| drive.node.as_u64()))
+}
+
+/// Returns the code for all drives of `groups`. Unless the operator has set the width or the parity,
+/// it survives the loss of a node if any code does.
+pub(crate) fn choose_code(groups: &[DriveGroup], configured: ConfiguredParity) -> Code {
     let nodes = Vec::from_iter(groups.iter().flat_map(nodes_of));
+    let spread = NodeSpread::new(nodes.iter().copied());
+    let is_one_node = |nodes: &[u64]| nodes.iter().min() == nodes.iter().max();
+    let is_width_set = groups.iter().any(|group| group.is_width_set);
+    // One argument for each host is another way to write a single group.
+    let is_per_host =
+        !is_one_node(&nodes) && groups.iter().all(|group| is_one_node(&nodes_of(group)));
+    let whole = default_code(spread.automatic_width(), &spread);
+    let mut width = if is_per_host && !is_width_set && whole.check(configured).is_ok() {
+        whole.width
+    } else {
+        widest_group(groups, &nodes)
+    };
+    if !is_width_set && configured.standard.is_none() {
+        width = spread.safest_width(width, None);
+    }
+    default_code(width, &spread)
+}
+
+/// Returns the codes to try when the spare drives of `layout`, whose arguments suggest `width`, are
+/// filled automatically. `None` keeps the present code.
+///
+/// A layout without parity gets that width, because more drives would only make a loss more likely.
+/// If objects would still be lost with a node, a code that prevents this comes first, unless it has
+/// less parity or less space than the layout has now.
+pub(crate) fn codes_for_growth(
+    layout: &Layout,
+    width: u8,
+    configured: ConfiguredParity,
+) -> Vec<Option<Code>> {
+    let spread_of = |roles: &[DriveRole]| {
+        let drives = layout.drives.iter();
+        NodeSpread::new(
+            drives.filter_map(|entry| roles.contains(&entry.role).then_some(entry.node)),
+        )
+    };
+    let before = spread_of(&[DriveRole::Active]);
+    let after = spread_of(&[DriveRole::Active, DriveRole::Spare]);
+    let wider = (layout.parity == 0 && width > layout.width).then(|| default_code(width, &after));
+    let plain = wider.unwrap_or(Code {
+        width: layout.width,
+        parity: layout.parity,
+    });
+    let loses_objects =
+        |code: Code| after.survival(code.width, code.parity) == NodeSurvival::Nothing;
+    // Only a change of width gives the layout another default parity.
+    let safe = default_code(after.safest_width(1, Some(layout.width)), &after);
+    let is_better = configured.standard.is_none()
+        && loses_objects(plain)
+        && !loses_objects(safe)
+        && safe.parity >= layout.parity
+        && after.usable_permille(safe.width, safe.parity)
+            >= before.usable_permille(layout.width, layout.parity);
+    Vec::from_iter(is_better.then_some(Some(safe)).into_iter().chain([wider]))
+}
+
+/// Returns the width of the widest group with which as many nodes may fail as in the first group
+/// alone. `nodes` has the node of each drive.
+fn widest_group(groups: &[DriveGroup], nodes: &[u64]) -> u8 {
+    let Some(first) = groups.first() else {
+        return 0;
+    };
     let tolerance = |width, nodes: &[u64]| {
-        let code = default_code(width, nodes);
+        let code = default_code(width, &NodeSpread::new(nodes.iter().copied()));
         let layout = Layout::new(width, code.parity, nodes.iter().copied());
         let facts = empty_drives(
             code.geometry(<_>::default()),
@@ -60,12 +114,12 @@ pub(crate) fn choose_code(groups: &[DriveGroup]) -> Code {
     );
     let width = wider.into_iter().rfind(|width| {
         let (offered, required) = (
-            tolerance(*width, &nodes),
+            tolerance(*width, nodes),
             tolerance(first.width, &nodes_of(first)),
         );
         offered.reads >= required.reads && offered.writes >= required.writes
     });
-    default_code(width.unwrap_or(first.width), &nodes)
+    width.unwrap_or(first.width)
 }
 
 /// Returns the first layout.
@@ -77,23 +131,35 @@ pub(crate) fn initial_layout(topology: &Topology, reports: &[NodeDriveStatus]) -
         code.parity,
         handles.iter().map(|handle| handle.node().as_u64()),
     );
-    let mut capacities = Vec::from_iter(handles.iter().map(|handle| {
+    let capacities = Vec::from_iter(handles.iter().map(|handle| {
         reports
             .iter()
             .find(|report| report.number == handle.number())
             .map_or(0, |report| report.total)
     }));
+    let is_one_group = topology.drive_groups().len() == 1;
+    spread_rows(
+        layout,
+        code.geometry(topology.parity),
+        capacities,
+        is_one_group,
+    )
+}
+
+/// Returns `layout` with rows that suit the nodes and the capacities of their drives.
+fn spread_rows(
+    layout: Layout,
+    geometry: Geometry,
+    mut capacities: Vec<u64>,
+    is_one_group: bool,
+) -> Layout {
     if !are_unequal(&capacities) {
-        if topology.drive_groups().len() == 1 && is_spread_over_nodes(&layout) {
+        if is_one_group && is_spread_over_nodes(&layout) {
             return layout;
         }
         capacities.fill(NOMINAL_CAPACITY);
     }
-    plan_rows(
-        &layout,
-        &empty_drives(code.geometry(topology.parity), &capacities),
-    )
-    .unwrap_or(layout)
+    plan_rows(&layout, &empty_drives(geometry, &capacities)).unwrap_or(layout)
 }
 
 /// Returns whether no node has more than its share of a row. The drives of a pattern alternate
@@ -193,13 +259,93 @@ mod tests {
             ("http://a{1...3}/d{1...5}", 15, 5),
             ("http://a{1...3}/d http://b{1...4}/d{1...4}", 16, 4),
             ("http://a{1...4}/d http://b/d{1...16}", 4, 2),
+            ("http://a{1...2}/d{1...8}", 16, 8),
+            (
+                "http://a/d{1...3} http://b/d{1...3} http://c/d{1...3} http://d/d{1...3}",
+                12,
+                4,
+            ),
         ] {
             assert_eq!(
-                choose_code(&config(line).drive_groups),
+                choose_code(&config(line).drive_groups, ConfiguredParity::default()),
                 Code { width, parity },
                 "{line}"
             );
         }
+    }
+
+    /// Returns the ways to write the arguments for nodes with these numbers of drives.
+    fn groupings(counts: &[usize]) -> Vec<String> {
+        let nodes = || (1..).zip(counts);
+        let per_host = nodes().map(|(node, count)| format!("http://n{node}/d{{1...{count}}}"));
+        let urls = nodes()
+            .flat_map(|(node, count)| (1..=*count).map(move |at| format!("http://n{node}/d{at}")));
+        let mut lines = vec![
+            Vec::from_iter(per_host).join(" "),
+            Vec::from_iter(urls).join(" "),
+        ];
+        if let [first, ..] = counts
+            && counts.iter().all(|count| count == first)
+        {
+            lines.push(format!("http://n{{1...{}}}/d{{1...{first}}}", counts.len()));
+        }
+        lines
+    }
+
+    #[test]
+    fn first_layout_survives_a_node_however_the_arguments_are_grouped() {
+        let even = [2, 3, 4, 5]
+            .into_iter()
+            .flat_map(|nodes| [2, 3, 6, 7, 8, 11].map(|drives| vec![drives; nodes]));
+        let uneven = [
+            &[4, 2][..],
+            &[9, 8],
+            &[4, 2, 2],
+            &[16, 3, 2],
+            &[2, 12, 2, 5],
+        ];
+        for counts in even.chain(uneven.map(<[usize]>::to_vec)) {
+            for line in groupings(&counts) {
+                let config = config(&line);
+                let code = choose_code(&config.drive_groups, config.parity);
+                let nodes = Vec::from_iter(config.drive_groups.iter().flat_map(nodes_of));
+                let capacities = vec![NOMINAL_CAPACITY; nodes.len()];
+                let facts = empty_drives(code.geometry(config.parity), &capacities);
+                let layout = Layout::new(code.width, code.parity, nodes);
+                let is_one_group = config.drive_groups.len() == 1;
+                let layout = spread_rows(layout, facts.geometry, capacities, is_one_group);
+                let [nodes, ..] = layout.summarize(&facts).tolerance;
+                assert!(nodes.reads > 0, "{line}: {code:?}");
+                assert_eq!(nodes.writes > 0, counts.len() > 2, "{line}: {code:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn growth_changes_the_code_only_to_survive_a_node_without_losing_space() {
+        let codes = |width: u8, parity, added: &[u8], configured: Option<u8>| {
+            let new = (2..)
+                .zip(added)
+                .flat_map(|(node, count)| vec![node; (*count).into()]);
+            let mut layout =
+                Layout::new(width, parity, vec![1; width.into()].into_iter().chain(new));
+            for entry in &mut layout.drives[width.into()..] {
+                entry.role = DriveRole::Spare;
+            }
+            let configured = ConfiguredParity {
+                standard: configured.map(Into::into),
+                reduced: None,
+            };
+            let codes = codes_for_growth(&layout, added[0], configured).into_iter();
+            Vec::from_iter(codes.map(|code| code.map(|code| (code.width, code.parity))))
+        };
+        assert_eq!(codes(4, 2, &[4, 4], None), [None]);
+        assert_eq!(codes(16, 4, &[16], None), [Some((14, 7)), None]);
+        assert_eq!(codes(16, 4, &[16, 16], None), [Some((15, 5)), None]);
+        assert_eq!(codes(16, 4, &[16], Some(4)), [None]);
+        assert_eq!(codes(16, 4, &[4], None), [None]);
+        assert_eq!(codes(1, 0, &[3, 3], None), [Some((3, 1))]);
+        assert_eq!(codes(1, 0, &[1], None), [Some((2, 1)), None]);
     }
 
     #[test]
