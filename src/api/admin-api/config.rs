@@ -23,15 +23,19 @@ const APPLIED_HEADER: &str = "x-minio-config-applied";
 /// Number of revisions listed if the request has no `count`.
 const DEFAULT_HISTORY_COUNT: usize = 10;
 
-/// An operation on the settings.
+/// An operation on the settings. `force` confirms a change that lowers the fault tolerance.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum ConfigOp {
     /// Returns all targets of a subsystem, or one `subsystem:target`.
     Get(String),
-    Set,
+    Set {
+        force: bool,
+    },
     /// Checks the body of a `Set`, without storing it or contacting external services.
     Validate,
-    Reset,
+    Reset {
+        force: bool,
+    },
     /// Describes settings: the subsystem and key (empty for all), and whether to show environment
     /// variable names.
     Help(String, String, bool),
@@ -39,9 +43,14 @@ pub(crate) enum ConfigOp {
     History(usize),
     /// Deletes one revision from the history, or all.
     ClearHistory(Option<u64>),
-    Restore(u64),
+    Restore {
+        id: u64,
+        force: bool,
+    },
     Export,
-    Import,
+    Import {
+        force: bool,
+    },
 }
 
 impl ConfigOp {
@@ -56,15 +65,16 @@ impl ConfigOp {
             let id = value("restoreId").parse::<u64>();
             id.map_err(|_| no_such_revision())
         };
+        let force = query.value("force") == Some("true");
         Ok(Some(match (method.as_str(), path) {
             // An empty key lists the subsystems.
             ("GET", "get-config-kv") if value("key").is_empty() => {
                 Self::Help(String::new(), String::new(), false)
             }
             ("GET", "get-config-kv") => Self::Get(value("key")),
-            ("PUT", "set-config-kv") => Self::Set,
+            ("PUT", "set-config-kv") => Self::Set { force },
             ("POST", "validate-config-kv") => Self::Validate,
-            ("DELETE", "del-config-kv") => Self::Reset,
+            ("DELETE", "del-config-kv") => Self::Reset { force },
             ("GET", "help-config-kv") => {
                 Self::Help(value("subSys"), value("key"), query.value("env").is_some())
             }
@@ -82,9 +92,12 @@ impl ConfigOp {
                 Self::ClearHistory(None)
             }
             ("DELETE", "clear-config-history-kv") => Self::ClearHistory(Some(revision()?)),
-            ("PUT", "restore-config-history-kv") => Self::Restore(revision()?),
+            ("PUT", "restore-config-history-kv") => Self::Restore {
+                id: revision()?,
+                force,
+            },
             ("GET", "config") => Self::Export,
-            ("PUT", "config") => Self::Import,
+            ("PUT", "config") => Self::Import { force },
             _ => return Ok(None),
         }))
     }
@@ -92,12 +105,12 @@ impl ConfigOp {
     pub(crate) async fn handle(self, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
         match self {
             Self::Get(name) => ctx.encrypted_text_response(get(&name, ctx)?).await,
-            Self::Set => {
+            Self::Set { force } => {
                 let text = ctx.decrypt_text_body().await?;
                 let warning = Settings::parse(&text).map_err(config_error)?.warning();
                 let set = |settings: &mut Settings| settings.set_all(&text).map_err(config_error);
                 Ok(with_warning(
-                    update_settings(ctx, set).await?,
+                    commit_settings(ctx, force, set).await?,
                     warning.as_deref(),
                 ))
             }
@@ -107,9 +120,10 @@ impl ConfigOp {
                 let mut settings = old.clone();
                 settings.set_all(&text).map_err(config_error)?;
                 validate(&mut settings, &old, ctx)?;
+                check_tolerance(&settings, ctx)?;
                 Ok(empty_response())
             }
-            Self::Reset => {
+            Self::Reset { force } => {
                 let text = ctx.decrypt_text_body().await?;
                 let name = text.split_whitespace().next().unwrap_or_default();
                 let section = Section::parse(name).map_err(config_error)?;
@@ -117,7 +131,10 @@ impl ConfigOp {
                     let message = format!("sub-system {name} already deleted or does not exist");
                     return Err(S3Error::new(ErrorCode::XMinioConfigNotFoundError, message));
                 }
-                update_settings(ctx, |settings| settings.reset(&text).map_err(config_error)).await
+                commit_settings(ctx, force, |settings| {
+                    settings.reset(&text).map_err(config_error)
+                })
+                .await
             }
             Self::Help(subsystem, key, variables) => help(&subsystem, &key, variables, ctx),
             Self::History(count) => history(count, ctx).await,
@@ -125,11 +142,16 @@ impl ConfigOp {
                 propose(SettingsChange::ClearHistory(revision), ctx).await?;
                 Ok(empty_response())
             }
-            Self::Restore(id) => {
+            Self::Restore { id, force } => {
                 let mut history = ctx.state.settings.history.iter();
                 let entry = history.find(|revision| revision.id == id);
                 let entry = entry.ok_or_else(no_such_revision)?;
-                replace(ctx, Settings::parse(&entry.text).map_err(config_error)?).await
+                replace(
+                    ctx,
+                    force,
+                    Settings::parse(&entry.text).map_err(config_error)?,
+                )
+                .await
             }
             Self::Export => {
                 let settings = stored_settings(ctx);
@@ -142,9 +164,9 @@ impl ConfigOp {
                     .map(|section| format_section(section, &settings, ctx, true));
                 ctx.encrypted_text_response(lines.collect()).await
             }
-            Self::Import => {
+            Self::Import { force } => {
                 let text = ctx.decrypt_text_body().await?;
-                replace(ctx, Settings::import(&text).map_err(config_error)?).await
+                replace(ctx, force, Settings::import(&text).map_err(config_error)?).await
             }
         }
     }
@@ -238,9 +260,9 @@ fn format_section(
     text + &format_line(section, values) + "\n"
 }
 
-async fn replace(ctx: &AdminContext, new: Settings) -> Result<AdminResponse, S3Error> {
+async fn replace(ctx: &AdminContext, force: bool, new: Settings) -> Result<AdminResponse, S3Error> {
     let warning = new.warning();
-    let updated = update_settings(ctx, |settings| {
+    let updated = commit_settings(ctx, force, |settings| {
         *settings = new;
         Ok(())
     });
@@ -252,10 +274,21 @@ pub(crate) async fn update_settings(
     ctx: &AdminContext,
     change: impl FnOnce(&mut Settings) -> Result<(), S3Error>,
 ) -> Result<AdminResponse, S3Error> {
+    commit_settings(ctx, false, change).await
+}
+
+async fn commit_settings(
+    ctx: &AdminContext,
+    force: bool,
+    change: impl FnOnce(&mut Settings) -> Result<(), S3Error>,
+) -> Result<AdminResponse, S3Error> {
     let old = stored_settings(ctx);
     let mut settings = old.clone();
     change(&mut settings)?;
     validate(&mut settings, &old, ctx)?;
+    if !force {
+        check_tolerance(&settings, ctx)?;
+    }
     if disables_root(&settings) && !disables_root(&old) {
         check_other_administrator(ctx).await?;
     }
@@ -279,6 +312,16 @@ fn validate(settings: &mut Settings, old: &Settings, ctx: &AdminContext) -> Resu
     check_new_endpoints(settings, old)?;
     let checked = ctx.deployment.validate_settings(settings);
     checked.map_err(|reason| config_error(settings.replace_env_names(&reason)))
+}
+
+/// Fails if new objects would survive fewer failures with validated settings.
+fn check_tolerance(settings: &Settings, ctx: &AdminContext) -> Result<(), S3Error> {
+    let Some(loss) = ctx.deployment.tolerance_loss(settings) else {
+        return Ok(());
+    };
+    let message =
+        format!("{loss} To confirm, make the change with `sarsen admin config` and --force.");
+    Err(S3Error::new(ErrorCode::PreconditionFailed, message))
 }
 
 /// Returns whether validated settings have `api root_access=off`, in any of its spellings.

@@ -201,6 +201,10 @@ impl Deployment for ClusterAdmin {
         })
     }
 
+    fn tolerance_loss(&self, settings: &Settings) -> Option<String> {
+        parity::describe_loss(&self.node, self.config.with_settings(settings).ok()?.parity)
+    }
+
     fn probe_providers(&self, old: &Settings, new: &Settings) -> BoxFuture<'_, Result<(), String>> {
         let old = self
             .config

@@ -46,6 +46,9 @@ pub trait Deployment: Send + Sync + 'static {
     /// Returns a description of the invalid setting.
     fn validate_settings(&self, settings: &Settings) -> Result<(), String>;
 
+    /// Describes the failures that new objects would no longer survive with `settings`, if any.
+    fn tolerance_loss(&self, settings: &Settings) -> Option<String>;
+
     /// Tests the external endpoints that differ between `old` and `new`.
     ///
     /// # Errors

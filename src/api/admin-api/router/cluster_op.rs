@@ -136,8 +136,12 @@ mod tests {
         for (line, op) in [
             ("GET get-config-kv?key=api", ConfigOp::Get("api".to_owned())),
             ("GET get-config-kv?key=", help("", "", false)),
-            ("PUT set-config-kv", ConfigOp::Set),
-            ("DELETE del-config-kv", ConfigOp::Reset),
+            ("PUT set-config-kv", ConfigOp::Set { force: false }),
+            (
+                "PUT set-config-kv?force=true",
+                ConfigOp::Set { force: true },
+            ),
+            ("DELETE del-config-kv", ConfigOp::Reset { force: false }),
             ("GET help-config-kv?key=&subSys=", help("", "", false)),
             (variables, help("scanner", "speed", true)),
             ("GET list-config-history-kv?count=3", ConfigOp::History(3)),
@@ -155,10 +159,13 @@ mod tests {
             ),
             (
                 "PUT restore-config-history-kv?restoreId=7",
-                ConfigOp::Restore(7),
+                ConfigOp::Restore {
+                    id: 7,
+                    force: false,
+                },
             ),
             ("GET config", ConfigOp::Export),
-            ("PUT config", ConfigOp::Import),
+            ("PUT config", ConfigOp::Import { force: false }),
         ] {
             assert_eq!(
                 parse_line(line),

@@ -204,12 +204,13 @@ pub(super) const ROUTES: &[Route] = routes! {
     "Settings" {
         /// Returns the settings of a subsystem or target.
         GET "get-config-kv" ["ConfigUpdate"] "key!", Empty => Encrypted<Text>;
-        /// Changes settings. Each line is `SUBSYSTEM[:TARGET] KEY=VALUE...`.
-        PUT "set-config-kv" ["ConfigUpdate"], Encrypted<Text> => Empty;
+        /// Changes settings. Each line is `SUBSYSTEM[:TARGET] KEY=VALUE...`. Like every change of the
+        /// settings, it needs `force` to lower a parity.
+        PUT "set-config-kv" ["ConfigUpdate"] "force=boolean", Encrypted<Text> => Empty;
         /// Checks a body of `set-config-kv`. Stores nothing and contacts no external service.
         POST "validate-config-kv" ["ConfigUpdate"], Encrypted<Text> => Empty;
         /// Resets settings. Each line is `SUBSYSTEM[:TARGET] [KEY...]`.
-        DELETE "del-config-kv" ["ConfigUpdate"], Encrypted<Text> => Empty;
+        DELETE "del-config-kv" ["ConfigUpdate"] "force=boolean", Encrypted<Text> => Empty;
         /// Describes the subsystems, or the keys of one. `env` selects the names of the environment
         /// variables.
         GET "help-config-kv" ["ConfigUpdate"] "subSys key env=true", Empty => config::ConfigHelp;
@@ -219,11 +220,12 @@ pub(super) const ROUTES: &[Route] = routes! {
         /// Deletes one revision, or `all`.
         DELETE "clear-config-history-kv" ["ConfigUpdate"] "restoreId!", Empty => Empty;
         /// Restores a revision of the settings.
-        PUT "restore-config-history-kv" ["ConfigUpdate"] "restoreId!", Empty => Empty;
+        PUT "restore-config-history-kv" ["ConfigUpdate"] "restoreId! force=boolean",
+            Empty => Empty;
         /// Exports all settings.
         GET "config" ["ConfigUpdate"], Empty => Encrypted<Text>;
         /// Replaces all settings.
-        PUT "config" ["ConfigUpdate"], Encrypted<Text> => Empty;
+        PUT "config" ["ConfigUpdate"] "force=boolean", Encrypted<Text> => Empty;
         /// Lists identity providers.
         GET "idp-config/{type}" ["ConfigUpdate"] "type!=openid|ldap",
             Empty => Encrypted<Vec<config::IdpSummary>>;

@@ -6,6 +6,7 @@ use admin_types::parity::{ParityPlan, ParityStatus};
 use cluster_state::{Command, JobsChange, ParityChange, State};
 use layout::{Facts, Layout, LayoutError};
 use maintenance::parity_status;
+use placement::ConfiguredParity;
 use s3_types::{ErrorCode, S3Error};
 use server_node::layout_facts::{measure, observe};
 use server_node::local_node::LocalNode;
@@ -56,6 +57,35 @@ pub(super) async fn apply(
         "started to change the parity of stored objects"
     );
     json_response(&plan)
+}
+
+/// Describes the first storage class to which `configured` gives less parity than it has now.
+pub(super) fn describe_loss(node: &LocalNode, configured: ConfiguredParity) -> Option<String> {
+    let view = node.layout_view();
+    let (old, new) = (
+        view.classes,
+        node.cluster_state.view().layout.classes(configured),
+    );
+    let classes = [
+        ("STANDARD", old.standard.parity(), new.standard.parity()),
+        (
+            "REDUCED_REDUNDANCY",
+            old.reduced.parity(),
+            new.reduced.parity(),
+        ),
+    ];
+    let (class, old, new) = classes.into_iter().find(|(_, old, new)| new < old)?;
+    let failures = |parity| {
+        let plural = if parity == 1 { "" } else { "s" };
+        let domains = view.rows.survived_by(parity).describe_domains();
+        format!("{parity} drive{plural}{domains}")
+    };
+    Some(format!(
+        "This lowers the {class} parity from EC:{old} to EC:{new}: new objects would survive the \
+         loss of {}, instead of {}.",
+        failures(new),
+        failures(old)
+    ))
 }
 
 fn describe(node: &LocalNode) -> ParityStatus {

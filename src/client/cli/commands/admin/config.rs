@@ -30,6 +30,8 @@ pub(crate) enum ConfigCommand {
         /// List the available settings as environment variable names.
         #[arg(long, conflicts_with = "settings")]
         env: bool,
+        #[command(flatten)]
+        confirmation: Confirmation,
     },
     /// Reset settings to their defaults.
     Reset {
@@ -38,6 +40,8 @@ pub(crate) enum ConfigCommand {
         /// Settings to reset (default: all in the subsystem).
         #[arg(value_name = "KEY")]
         keys: Vec<String>,
+        #[command(flatten)]
+        confirmation: Confirmation,
     },
     /// List past configuration changes.
     History {
@@ -56,6 +60,8 @@ pub(crate) enum ConfigCommand {
         alias: String,
         /// The RestoreId shown by `admin config history`.
         restore_id: String,
+        #[command(flatten)]
+        confirmation: Confirmation,
     },
     /// Print all settings, for `admin config import`.
     Export {
@@ -66,7 +72,23 @@ pub(crate) enum ConfigCommand {
     Import {
         /// Server alias.
         alias: String,
+        #[command(flatten)]
+        confirmation: Confirmation,
     },
+}
+
+/// Confirms a change that the server would refuse.
+#[derive(Args)]
+pub(crate) struct Confirmation {
+    /// Confirm settings that lower the parity of new objects.
+    #[arg(long)]
+    force: bool,
+}
+
+impl Confirmation {
+    fn request<'a>(&self, client: &'a S3Client, method: Method, path: &str) -> AdminRequest<'a> {
+        AdminRequest::new(client, method, path).query("force", &self.force.to_string())
+    }
 }
 
 /// Identifies a configuration subsystem.
@@ -88,7 +110,7 @@ impl ConfigCommand {
             Self::History { alias, .. }
             | Self::Restore { alias, .. }
             | Self::Export { alias }
-            | Self::Import { alias } => alias,
+            | Self::Import { alias, .. } => alias,
         };
         let client = session.client(&session.parse_remote(alias)?.alias)?;
         match self {
@@ -98,15 +120,22 @@ impl ConfigCommand {
             Self::Set {
                 subsystem,
                 settings,
+                confirmation,
                 ..
             } if !settings.is_empty() => {
                 let line = subsystem.config_line(&quote_settings(&settings)?);
-                send(session, &client, Method::PUT, "set-config-kv", &line).await?;
+                let request = confirmation.request(&client, Method::PUT, "set-config-kv");
+                send(session, request, &line).await?;
                 print_applied(session)
             }
-            Self::Reset { subsystem, keys } if subsystem.name.is_some() => {
+            Self::Reset {
+                subsystem,
+                keys,
+                confirmation,
+            } if subsystem.name.is_some() => {
                 let line = subsystem.config_line(&keys);
-                send(session, &client, Method::DELETE, "del-config-kv", &line).await?;
+                let request = confirmation.request(&client, Method::DELETE, "del-config-kv");
+                send(session, request, &line).await?;
                 let message = format!("'{line}' is successfully reset.");
                 session.output.print(json!({}), message)
             }
@@ -125,8 +154,13 @@ impl ConfigCommand {
                 session.output.print(json!({ "entries": null }), message)
             }
             Self::History { count, .. } => print_history(session, &client, count).await,
-            Self::Restore { restore_id, .. } => {
-                let restore = AdminRequest::new(&client, Method::PUT, "restore-config-history-kv");
+            Self::Restore {
+                restore_id,
+                confirmation,
+                ..
+            } => {
+                let restore =
+                    confirmation.request(&client, Method::PUT, "restore-config-history-kv");
                 restore.query("restoreId", &restore_id).send().await?;
                 let record = json!({ "restoreID": restore_id });
                 session.output.print(record, "Restored the settings.")
@@ -138,9 +172,10 @@ impl ConfigCommand {
                     .output
                     .print(json!({ "value": STANDARD.encode(&text) }), text.trim_end())
             }
-            Self::Import { .. } => {
+            Self::Import { confirmation, .. } => {
                 let text = support::read_text(stdin()).map_err(Error::Input)?;
-                send(session, &client, Method::PUT, "config", &text).await?;
+                let request = confirmation.request(&client, Method::PUT, "config");
+                send(session, request, &text).await?;
                 print_applied(session)
             }
         }
@@ -171,14 +206,8 @@ async fn get(session: &Session, client: &S3Client, subsystem: &str) -> Result<()
         .print(json!({ "config": config }), text.trim_end())
 }
 
-async fn send(
-    session: &Session,
-    client: &S3Client,
-    method: Method,
-    path: &str,
-    text: &str,
-) -> Result<(), Error> {
-    let send = AdminRequest::new(client, method, path).encrypted_text(text)?;
+async fn send(session: &Session, request: AdminRequest<'_>, text: &str) -> Result<(), Error> {
+    let send = request.encrypted_text(text)?;
     session.warn(&send.read_warning().await?);
     Ok(())
 }
