@@ -169,7 +169,7 @@ def test_new_objects_use_the_configured_parity():
         args = "admin", "config", "set", "mycluster1", "storage_class"
         assert_equal(shards("two"), [6], "shard size in MiB with the default parity")
         mc.assert_fails("takes at most EC:2", *args, "standard=EC:3")
-        mc(*args, "standard=EC:1")
+        mc(*args, "standard=EC:1", "--force")
         assert_equal(shards("one"), [4], "shard size in MiB with EC:1")
         server.stop()
         server.start()

@@ -56,11 +56,11 @@ def test_status_follows_the_rows_and_ignores_a_drained_node():
         wait_until("the node is offline", lambda: not fault_map(first)["nodes"][3]["online"], 60)
         nominal = dict.fromkeys(["read", "write", "clusterState"], {"drives": 1, "nodes": 1, "racks": 1})
         wait_until("the tolerance is nominal", lambda: fault_map(first)["tolerance"] == nominal, 60)
+        lab.wait_safe_to_stop(first)
         after = fault_map(first)
         (drive,) = after["sets"][1]["drives"]
         assert (after["status"], drive["state"], drive["unused"]) == ("healthy", "offline", True)
         wait_until("the node is not reported", lambda: "node-offline" not in findings(first), 30)
-        lab.wait_safe_to_stop(first)
 
 
 def test_map_predicts_real_node_failures_and_responds_without_quorum():

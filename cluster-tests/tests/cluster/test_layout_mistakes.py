@@ -247,7 +247,7 @@ def test_drain_that_needs_the_shards_of_offline_drives_names_them():
     with Lab(1, 6) as lab:
         [node] = lab.nodes
         node.variables["SARSEN_ERASURE_SET_DRIVE_COUNT"] = "6"
-        layout.admin_command(node.start(), "config", "set", "storage_class", "standard=EC:1")
+        layout.admin_command(node.start(), "config", "set", "storage_class", "standard=EC:1", "--force")
         stored, gone = fill(node, 5), node.drives[:2]
         layout.add_drives(node, 2)
         layout.admin_command(node, "config", "set", "storage_class", "standard=EC:3")

@@ -42,7 +42,7 @@ def fill_with_parts(server):
 def test_parity_raised_under_load_survives_four_lost_drives():
     with Lab(3, 4) as lab:
         first, second, third = lab.start().nodes
-        configure(first, "storage_class", "standard=EC:2")
+        configure(first, "storage_class", "standard=EC:2", "--force")
         stored = fill_with_parts(first)
         clients = {str(node): node.client(**SHORT_TIMEOUTS) for node in lab.nodes}
         with Load(clients, first.bucket(), "parity", pause=0.2) as load:

@@ -78,7 +78,7 @@ table! {
     pub mod storage_class = Runtime("storage_class", "parity of new objects") {
         /// STANDARD parity, such as `EC:4`; the default depends on the erasure set size. See
         /// [Erasure coding](../concepts/erasure-coding.md).
-        STANDARD: String = text(), unset("half the erasure set, rounded down, at most `EC:4`"),
+        STANDARD: String = text(), unset("half the erasure set, rounded down, up to `EC:4`; more if that survives a node"),
             labelled("Standard parity");
         /// `REDUCED_REDUNDANCY` parity. At most the standard parity.
         RRS: String = text(), unset("`EC:1`; `EC:0` if the standard parity is 0"),

@@ -17,6 +17,7 @@ import {
 import { FileField } from "../common/fields";
 import { Panel } from "../common/layout";
 import { PasswordDialog } from "../common/secrets";
+import { changeSettings } from "./confirm-change";
 
 interface Archive {
   title: string;
@@ -97,7 +98,8 @@ const ARCHIVES: Archive[] = [
     importWarning: "This replaces all settings. The current ones remain in the history.",
     importCommand: `${command("admin", "config", "import", ALIAS)} < settings.txt`,
     startExport: () => runAction(() => download("config", "settings.txt")),
-    upload: (body) => admin("PUT", "config", { body }).then(() => []),
+    upload: (body) =>
+      changeSettings((force) => admin("PUT", "config", { query: { force }, body })).then(() => []),
   },
 ];
 

@@ -3,6 +3,7 @@
 import { admin, adminText } from "../../api/client";
 import type { ConfigHelp } from "../../api/schema";
 import { ALIAS, command } from "../../format";
+import { changeSettings } from "./confirm-change";
 
 export type Values = Record<string, string>;
 
@@ -62,7 +63,8 @@ export async function saveSection(name: string, changes: Values) {
     if (value.includes('"')) throw new Error(`${key} cannot contain a double quote. Remove it.`);
     return `${key}="${value}"`;
   });
-  await admin("PUT", "set-config-kv", { body: [name, ...pairs].join(" ") });
+  const body = [name, ...pairs].join(" ");
+  await changeSettings((force) => admin("PUT", "set-config-kv", { query: { force }, body }));
 }
 
 /** Returns the command that equals `saveSection`, with a placeholder for each secret. */

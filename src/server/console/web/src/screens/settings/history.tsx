@@ -4,6 +4,7 @@ import type { ConfigHistoryEntry } from "../../api/schema";
 import { ALIAS, command, formatDate } from "../../format";
 import { Async, Button, Card, CodeBlock, Empty, confirmAction, useQuery } from "../../ui";
 import { Intro } from "../common/layout";
+import { changeSettings } from "./confirm-change";
 
 export function History() {
   const query = useQuery(
@@ -36,7 +37,10 @@ function RevisionCard({ restoreId, createTime, data }: ConfigHistoryEntry) {
       submitLabel: "Restore",
       success: "Settings restored",
       command: command("admin", "config", "restore", ALIAS, restoreId),
-      onSubmit: () => admin("PUT", "restore-config-history-kv", { query: { restoreId } }),
+      onSubmit: () =>
+        changeSettings((force) =>
+          admin("PUT", "restore-config-history-kv", { query: { restoreId, force } }),
+        ),
     });
   return (
     <Card

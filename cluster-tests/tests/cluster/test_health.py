@@ -1,0 +1,167 @@
+"""The default parity survives a node, and every verdict on health follows the stored objects."""
+
+import json
+
+import pytest
+
+from harness import MIB, Server, body, wait_until
+from harness.admin_api import admin_request
+from harness.advisor import findings, wait_for_findings
+from harness.cli import ALIAS, client
+from harness.cluster.lab import Lab
+from harness.layout import admin_command
+
+MAINTENANCE = "/minio/health/cluster?maintenance=true"
+
+
+def set_parity(node, parity):
+    """Sets the `STANDARD` parity, and confirms that if the server asks for it."""
+    mc, setting = client(node), ("admin", "config", "set", ALIAS, "storage_class", f"standard=EC:{parity}")
+    if mc.run(*setting)[0] != 0:
+        mc(*setting, "--force")
+
+
+def stop_verdict(node):
+    status, headers, _ = node.raw_request("GET", MAINTENANCE)
+    return status, headers.get("x-sarsen-stop-error")
+
+
+def standard_parity(server):
+    return admin_request(server, "GET", "info")["backend"]["standardSCParity"]
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("nodes", "drives", "parity"), [(2, 6, 6), (4, 3, 4)])
+def test_default_parity_survives_a_node_with_one_pattern_per_host(nodes, drives, parity):
+    with Lab(nodes, drives) as lab:
+        patterns = [f"{node.endpoint}{node.home}/drive{{1...{drives}}}" for node in lab.nodes]
+        for node in lab.nodes:
+            node.arguments = patterns
+        first, *_, last = lab.start().nodes
+        assert standard_parity(first) == parity
+        bucket, objects = first.bucket(), {f"k{number}": body(number, MIB) for number in range(5)}
+        for key, data in objects.items():
+            first.s3.put_object(Bucket=bucket, Key=key, Body=data)
+        lab.wait_healed()
+        last.kill()
+        for key, data in objects.items():
+            assert first.s3.get_object(Bucket=bucket, Key=key)["Body"].read() == data
+
+
+def test_every_way_to_lower_a_parity_needs_confirmation(tmp_path):
+    with Server(groups=(6,)) as server:
+        mc = client(server)
+
+        def config(action, *arguments):
+            return "admin", "config", action, ALIAS, *arguments
+
+        def check(command, parity, stdin=b""):
+            before = standard_parity(server)
+            mc.assert_fails("--force", *command, stdin=stdin)
+            assert standard_parity(server) == before
+            mc(*command, "--force", stdin=stdin)
+            assert standard_parity(server) == parity
+
+        lower = config("set", "storage_class", "standard=EC:1")
+        mc.assert_fails("from EC:3 to EC:1: new objects would survive the loss of 1 drive or 0 nodes", *lower)
+        setup = tmp_path / "setup.json"
+        setup.write_text(json.dumps({"settings": {"storage_class": {"standard": "EC:1"}}}))
+        mc.assert_fails("--force", "admin", "apply", ALIAS, str(setup))
+        check(lower, 1)
+        mc("admin", "apply", ALIAS, str(setup))
+        weak = mc.raw(*config("export"))
+        mc(*config("reset", "storage_class"))
+        history = admin_command(server, "config", "history", "--json")
+        check(config("import"), 1, stdin=weak)
+        mc(*config("set", "storage_class", "standard=EC:2"))
+        entries = json.loads(history)["entries"]
+        (revision,) = [entry["restoreId"] for entry in entries if "EC:1" in entry["targets"]]
+        check(config("restore", revision), 1)
+        check(config("set", "storage_class", "rrs=EC:0"), 1)
+
+    with Server(groups=(10,)) as server:
+        mc = client(server)
+        mc(*config("set", "storage_class", "standard=EC:5"))
+        check(config("reset", "storage_class"), 4)
+
+
+def test_objects_with_less_parity_keep_every_node_from_stopping():
+    with Lab(3, 2) as lab:
+        first, _, last = lab.start().nodes
+        bucket, mc = first.bucket(), client(first)
+        lab.wait_safe_to_stop(last)
+        set_parity(first, 1)
+        for number in range(4):
+            first.s3.put_object(Bucket=bucket, Key=f"k{number}", Body=body(number, MIB))
+        set_parity(first, 3)
+
+        assert stop_verdict(last) == (412, "some objects would be unreadable")
+        mc.assert_fails("stored with EC:1", "admin", "node", "drain", ALIAS, last.address)
+        assert "EC:1" in findings(first)["no-node-tolerance"]["message"]
+        assert mc.run("doctor", ALIAS)[0] == 1 and "Healthy" not in mc("admin", "info", ALIAS)
+        assert first.raw_request("GET", "/minio/health/cluster/read")[1]["x-minio-read-quorum"] == "5"
+
+        admin_command(first, "parity", "apply")
+        lab.wait_safe_to_stop(last)
+        wait_until("the finding ends", lambda: "no-node-tolerance" not in findings(first), 60)
+        assert first.raw_request("GET", "/minio/health/cluster")[1]["x-minio-write-quorum"] == "5"
+        assert "can be stopped" in mc("admin", "node", "drain", ALIAS, last.address)
+        assert stop_verdict(first)[0] == 412
+        last.stop()
+        for number in range(4):
+            assert first.s3.get_object(Bucket=bucket, Key=f"k{number}")["Body"].read() == body(number, MIB)
+
+
+@pytest.mark.slow
+def test_parts_of_an_open_upload_count_after_a_restart():
+    with Lab(3, 2) as lab:
+        first, _, last = lab.start().nodes
+        target = {"Bucket": first.bucket(), "Key": "open"}
+        set_parity(first, 1)
+        target["UploadId"] = first.s3.create_multipart_upload(**target)["UploadId"]
+        first.s3.upload_part(**target, PartNumber=1, Body=body(1, MIB))
+        set_parity(first, 3)
+        lab.wait_healed()
+        for node in lab.nodes:
+            node.kill()
+        lab.start()
+
+        def is_refused_for_the_part():
+            status, cause = stop_verdict(last)
+            assert status == 412
+            return cause == "some objects would be unreadable" and "no-node-tolerance" in findings(last)
+
+        wait_until("the part is found", is_refused_for_the_part, 60)
+        first.s3.abort_multipart_upload(**target)
+        lab.wait_safe_to_stop(last)
+
+
+@pytest.mark.slow
+def test_no_node_may_stop_after_a_crash_until_the_heal_scan_has_ended():
+    with Lab(3, 1) as lab:
+        first, second, last = lab.start().nodes
+        lab.wait_safe_to_stop(last)
+        admin_command(first, "jobs", "pause", "heal")
+        second.kill()
+        second.start()
+        expected = 412, "objects may lack shards until the heal scan has ended"
+        wait_until("only the scan is missing", lambda: stop_verdict(last) == expected, 60)
+        wait_for_findings(first, "objects-degraded")
+        admin_command(first, "jobs", "resume", "heal")
+        lab.wait_safe_to_stop(last)
+
+
+@pytest.mark.slow
+def test_node_that_missed_an_unfreeze_is_not_ready():
+    with Lab(3, 1) as lab:
+        first, second, last = lab.start().nodes
+        admin_command(first, "service", "freeze")
+        wait_until("the frozen nodes stay reachable", lambda: all(node.is_ready() for node in lab.nodes))
+        last.pause()
+        wait_for_findings(first, "node-offline")
+        client(first).run("admin", "service", "unfreeze", ALIAS)
+        last.resume()
+        wait_for_findings(first, "frozen")
+        wait_until("it leaves the service", lambda: [node.is_ready() for node in lab.nodes] == [True, True, False])
+        admin_command(second, "service", "unfreeze")
+        last.wait()
