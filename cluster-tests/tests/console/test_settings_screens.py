@@ -108,6 +108,21 @@ def test_exported_archives_restore_a_user_and_a_bucket(server, console):
     assert s3.get_bucket_versioning(Bucket=bucket)["Status"] == "Enabled"
 
 
+def test_lower_parity_is_saved_only_after_confirmation(server, console):
+    console.goto("/settings")
+    console.fill("Standard parity", "EC:1")
+    save = console.region("Storage class").get_by_role("button", name="Save")
+    save.click()
+    expect(console.dialog).to_contain_text("from EC:2 to EC:1")
+    console.submit("Cancel")
+    assert "EC:1" not in export_settings(server)
+    save.click()
+    console.dialog.get_by_role("textbox").fill("lower tolerance")
+    console.submit("Lower parity")
+    console.expect_text("Settings saved")
+    assert "standard=EC:1" in export_settings(server)
+
+
 @pytest.mark.slow
 def test_root_rotates_the_node_ca_and_its_password(open_console):
     with with_console(Server(drives=1)) as server:

@@ -7,6 +7,7 @@ import random
 import shutil
 import signal
 import socket
+import struct
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
@@ -236,6 +237,16 @@ def test_drained_node_stays_unready_and_blocks_other_maintenance(releases):
         lab.admin("service", "restart", ALIAS, "--wait")
         assert lab.starts() == [2, 3, 2]
         lab.assert_one_down_at_a_time()
+
+
+@pytest.mark.root
+def test_binary_with_file_capabilities_is_not_replaced(releases):
+    with UpdatableLab(releases, 1) as lab:
+        [node] = lab.start().nodes
+        net_bind_service = struct.pack("<5I", 0x02000001, 1 << 10, 0, 0, 0)
+        os.setxattr(node.binary, "security.capability", net_bind_service)
+        lab.update(releases.next, "--yes", error="has file capabilities")
+        assert lab.starts() == [1] and os.getxattr(node.binary, "security.capability")
 
 
 def test_client_replaces_itself_only_with_a_signed_release_that_runs(releases):

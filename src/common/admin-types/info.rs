@@ -242,6 +242,8 @@ pub struct RebuildProgress {
     pub items_healed: u64,
     /// The number of damaged versions in the deployment.
     pub items_failed: u64,
+    /// An estimate of the bytes that are rebuilt.
+    pub bytes_done: u64,
 }
 
 /// The raw space of an erasure set.

@@ -94,6 +94,8 @@ pub(crate) mod tests {
             assert_eq!(from_read_errno(errno), error, "{errno}");
         }
         assert!(matches!(from_errno(Errno::IO), Error::Io(_)));
+        let exhausted = from_errno(Errno::MFILE).to_string();
+        assert_eq!(exhausted, "I/O error: too many open files");
     }
 
     #[test]

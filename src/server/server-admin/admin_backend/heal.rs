@@ -153,13 +153,15 @@ pub(super) async fn background_status(
             if let Some(drive_metrics) =
                 drive_metrics.filter(|_| drive.state == DriveState::Healing)
             {
-                entry.usedspace = Some(rebuilt_bytes(drive, &nodes, scanned, total));
+                let bytes_done = rebuilt_bytes(drive, &nodes, scanned, total);
+                entry.usedspace = Some(bytes_done);
                 entry.heal_info = Some(RebuildProgress {
                     started: format_time(drive_metrics.since_ms),
                     last_update: format_time(ctx.now.as_millis()),
                     objects_total_count: total.max(scanned),
                     items_healed: scanned,
                     items_failed: damaged,
+                    bytes_done,
                 });
             }
             sets.entry(drive.set).or_default().push(entry);

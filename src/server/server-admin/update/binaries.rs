@@ -6,7 +6,7 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use release::RUNNING_BINARY;
-use rustix::fs::{Access, access, statvfs};
+use rustix::fs::{Access, access, getxattr, statvfs};
 use server_config::{Config, UpdateConfig};
 
 use crate::update::installer::request_install;
@@ -46,8 +46,23 @@ impl Installation {
         }
     }
 
+    /// Fails if the installed binary has file capabilities. A replacement would lack them, and only a
+    /// privileged process can set them.
+    pub(crate) fn check_capabilities(&self) -> io::Result<()> {
+        let mut value = [0_u8; 64];
+        if getxattr(&self.program, "security.capability", &mut value[..]).is_err() {
+            return Ok(());
+        }
+        Err(io::Error::other(format!(
+            "{} has file capabilities, which an update would lose; grant them with \
+             `AmbientCapabilities=` instead, and remove them with `setcap -r`",
+            self.program.display()
+        )))
+    }
+
     /// Atomically and durably makes a stored binary the installed one.
     pub(crate) fn install(&self, binary: &Path) -> io::Result<()> {
+        self.check_capabilities()?;
         let Some(socket) = &self.installer else {
             return link_over(binary, &self.program);
         };

@@ -75,6 +75,7 @@ impl Updater {
         let store = self.binaries.clone();
         let installation = self.installation.clone();
         let retain = move || {
+            installation.check_capabilities()?;
             // This changes nothing, but shows that the installer works and would accept a fallback.
             if installation.installer.is_some() {
                 installation.install(&installation.program)?;
