@@ -5,7 +5,7 @@ import json
 import os
 import shutil
 
-from harness import BINARY, MIB, SECRET, assert_equal, body
+from harness import BINARY, MIB, SECRET, assert_equal, body, wait_until
 from harness.cli import ALIAS
 from harness.cluster.load import Load
 from harness.dataset import fill, verify
@@ -75,7 +75,7 @@ def restart_and_verify(lab, deposits):
     lab.kill()
     lab.start().wait_healed()
     deposits.verify("restart")
-    assert "Healthy" in lab.admin("info", ALIAS)
+    wait_until("the deployment is healthy", lambda: "Healthy" in lab.admin("info", ALIAS), 60)
 
 
 def test_cluster_updates_rolls_back_and_finalizes_without_a_failed_request(releases, plan):

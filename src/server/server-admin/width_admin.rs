@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 
 use layout::{DriveRole, Edits, Facts, Layout, LayoutError, Preview, PreviewError, Summary};
-use placement::{ConfiguredParity, Parity, PlanError, StorageClasses};
+use placement::{ConfiguredParity, NodeSpread, NodeSurvival, Parity, PlanError, StorageClasses};
 use types::Geometry;
 
 /// The widths to which a layout can change.
@@ -62,7 +62,7 @@ impl WidthPlanner<'_> {
                 "--parity contradicts the configured STANDARD parity; omit it, or {remedy}"
             ));
         }
-        let per_node = self.positions_per_node(width).unwrap_or(0);
+        let per_node = self.spread().positions_per_node(width).unwrap_or(0);
         StorageClasses::for_node_layout(width.into(), per_node, requested.or(standard), reduced)
             .map(|classes| classes.standard)
             .map_err(|_| {
@@ -88,45 +88,36 @@ impl WidthPlanner<'_> {
             .collect()
     }
 
-    /// Returns the most positions that a node has in an evenly spread row, or `None` if too few drives
-    /// remain.
-    fn positions_per_node(&self, width: u8) -> Option<usize> {
-        let mut nodes = BTreeMap::<u64, usize>::new();
-        for node in self.remaining_drives().into_values() {
-            *nodes.entry(node).or_default() += 1;
-        }
-        (1..=width.into()).find(|limit| {
-            nodes
-                .values()
-                .map(|drives| drives.min(limit))
-                .sum::<usize>()
-                >= width.into()
-        })
+    fn spread(&self) -> NodeSpread {
+        NodeSpread::new(self.remaining_drives().into_values())
     }
 
-    /// Returns the widest of the selected codes that fit the drives, and whether it tolerates a node
-    /// failure. Prefers codes that do.
-    fn best_code(&self, is_selected: impl Fn(&u8) -> bool) -> Option<(Geometry, bool)> {
+    /// Returns the widest of the selected codes that fit the drives and survive the most.
+    fn best_code(&self, is_selected: impl Fn(&u8) -> bool) -> Option<(Geometry, NodeSurvival)> {
+        let spread = self.spread();
         let codes = WIDTHS.filter(is_selected).filter_map(|width| {
-            let (code, per_node) = (
-                self.geometry(width, None).ok()?,
-                self.positions_per_node(width)?,
-            );
-            Some((
-                code,
-                per_node <= code.parity() && 2 * per_node < code.drives(),
-            ))
+            spread.positions_per_node(width)?;
+            let code = self.geometry(width, None).ok()?;
+            Some((code, spread.survival(width, code.parity().try_into().ok()?)))
         });
-        codes.max_by_key(|(code, tolerates_node)| (*tolerates_node, code.drives()))
+        codes.max_by_key(|(code, survival)| (*survival, code.drives()))
     }
 
-    /// Names a wider code if it provides parity or node tolerance that `after` lacks.
-    pub(crate) fn suggest_wider(&self, after: &Summary) -> Option<String> {
-        let (code, tolerates_node) = self.best_code(|width| *width > self.layout.width)?;
+    /// Names a code that provides parity or node tolerance that `after` lacks. It is narrower only if
+    /// objects would otherwise be lost with a node.
+    pub(crate) fn suggest_width(&self, after: &Summary) -> Option<String> {
         let [nodes, ..] = after.tolerance;
+        let present = match (nodes.reads, nodes.writes) {
+            (0, _) => NodeSurvival::Nothing,
+            (_, 0) => NodeSurvival::Reads,
+            _ => NodeSurvival::Writes,
+        };
+        let (code, survival) = self.best_code(|width| {
+            *width > self.layout.width || (nodes.reads == 0 && *width < self.layout.width)
+        })?;
         let problem = if after.geometry.parity() == 0 && code.parity() > 0 {
             "has no parity"
-        } else if nodes.reads.min(nodes.writes) == 0 && tolerates_node {
+        } else if survival > present {
             "tolerates no node failure"
         } else {
             return None;
@@ -141,7 +132,7 @@ impl WidthPlanner<'_> {
     pub(crate) fn suggest_narrower(&self) -> Option<u8> {
         // If the configured parity is the obstacle, the next error gives that remedy.
         let widest = WIDTHS.rev().find(|width| {
-            *width < self.layout.width && self.positions_per_node(*width).is_some()
+            *width < self.layout.width && self.spread().positions_per_node(*width).is_some()
         })?;
         let best = self.best_code(|width| *width <= widest);
         best.map_or(Some(widest), |(code, _)| code.drives().try_into().ok())
@@ -277,14 +268,19 @@ mod tests {
     }
 
     #[test]
-    fn wider_code_is_suggested_only_for_missing_parity_or_node_tolerance() {
+    fn another_width_is_suggested_only_for_missing_parity_or_node_tolerance() {
         let suggest = |width, nodes: &[u64]| {
             with_planner(width, nodes, 0, |planner| {
-                planner.suggest_wider(&planner.preview(None).unwrap().after)
+                planner.suggest_width(&planner.preview(None).unwrap().after)
             })
         };
         assert!(suggest(1, &[1; 4]).unwrap().ends_with("--width 4"));
         assert!(suggest(2, &[1, 1, 2, 3]).unwrap().ends_with("--width 3"));
+        assert!(
+            suggest(16, &[1, 2].repeat(16))
+                .unwrap()
+                .ends_with("--width 14")
+        );
         assert_eq!(suggest(2, &[1; 4]), None);
         assert_eq!(suggest(3, &[1, 2, 3, 4]), None);
     }

@@ -52,7 +52,7 @@ use crate::record::metadata::ObjectMetadata;
 use crate::set::BufferBudget;
 use crate::set::backlog::Backlog;
 use crate::set::key_locks::KeyLocks;
-use crate::set::namespace::{Namespace, SharedResources};
+use crate::set::namespace::SharedResources;
 use crate::set::services::StoreServices;
 use crate::shards::inline::KeyRef;
 use crate::shards::staging::Body;

@@ -226,7 +226,7 @@ async fn compute_plan(
         })?;
         let mut plan = describe_plan(&preview, facts, &drives, reduced_parity);
         if geometry.is_none() {
-            plan.warnings.extend(planner.suggest_wider(&preview.after));
+            plan.warnings.extend(planner.suggest_width(&preview.after));
         }
         Ok::<_, String>((plan, preview.change))
     });

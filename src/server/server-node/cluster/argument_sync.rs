@@ -439,17 +439,4 @@ mod tests {
             None
         );
     }
-
-    #[test]
-    fn only_a_layout_without_parity_is_widened_automatically() {
-        let code = |width, parity, group| {
-            automatic_edits(&Layout::new(width, parity, [1; 6]), group)
-                .geometry
-                .map(|code| (code.data(), code.parity()))
-        };
-        assert_eq!(
-            [code(1, 0, 4), code(1, 0, 1), code(2, 1, 4)],
-            [Some((2, 2)), None, None]
-        );
-    }
 }

@@ -349,6 +349,22 @@ mod tests {
     }
 
     #[test]
+    fn single_node_is_widened_automatically_only_without_parity() {
+        let codes = |width, parity, group| {
+            let layout = Layout::new(width, parity, [1; 6]);
+            codes_for_growth(&layout, group, ConfiguredParity::default())
+        };
+        assert_eq!(
+            codes(1, 0, 4),
+            [Some(Code {
+                width: 4,
+                parity: 2
+            })]
+        );
+        assert_eq!([codes(1, 0, 1), codes(2, 1, 4)], [[None], [None]]);
+    }
+
+    #[test]
     fn drives_that_are_listed_node_by_node_need_planned_rows() {
         assert!(is_spread_over_nodes(&Layout::new(
             16,
