@@ -101,6 +101,8 @@ def test_objects_with_less_parity_keep_every_node_from_stopping():
         assert mc.run("doctor", ALIAS)[0] == 1 and "Healthy" not in mc("admin", "info", ALIAS)
         assert first.raw_request("GET", "/minio/health/cluster/read")[1]["x-minio-read-quorum"] == "5"
 
+        assert "can be stopped" in mc("admin", "node", "drain", ALIAS, last.address, "--yes")
+        mc("admin", "node", "undrain", ALIAS, last.address)
         admin_command(first, "parity", "apply")
         lab.wait_safe_to_stop(last)
         wait_until("the finding ends", lambda: "no-node-tolerance" not in findings(first), 60)

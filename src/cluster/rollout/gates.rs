@@ -49,10 +49,11 @@ impl Rollout {
         if let Some(node) = find(&|report| report.online_drives < drives) {
             return Some(Blocker::Disconnected(node));
         }
-        if self.gates == Gates::All && find(&|report| !report.raft_can_spare).is_some() {
+        let must_serve = self.gates == Gates::All || observation.layout_can_spare;
+        if must_serve && find(&|report| !report.raft_can_spare).is_some() {
             return Some(Blocker::RaftMajority(next));
         }
-        if self.gates == Gates::All && find(&|report| !report.sets_can_spare).is_some() {
+        if must_serve && find(&|report| !report.sets_can_spare).is_some() {
             return Some(Blocker::ErasureSets(next));
         }
         find(&|report| !report.is_caught_up).map(Blocker::Healing)

@@ -12,6 +12,9 @@ pub struct Observation {
     /// Whether [`Rollout::has_time_limit`](crate::Rollout::has_time_limit) has been true for longer
     /// than the time limit, without a change of the state.
     pub is_overdue: bool,
+    /// Whether the layout survives a node for objects with the configured parity. Accepted downtime
+    /// then concerns only objects with less.
+    pub layout_can_spare: bool,
 }
 
 impl Observation {

@@ -179,7 +179,8 @@ pub struct SignedManifest {
 pub enum Gates {
     /// Healing has caught up, and all erasure sets and Raft stay available without the node.
     All,
-    /// Healing has caught up. For layouts that cannot spare a node.
+    /// Healing has caught up. For deployments that cannot spare a node; if the layout can, the other
+    /// conditions hold for objects with the configured parity.
     AllowDowntime,
     /// No further condition. Offline nodes are skipped.
     Forced,

@@ -106,6 +106,7 @@ impl Model {
             leader: Some(self.leader),
             nodes,
             is_overdue,
+            layout_can_spare: true,
         }
     }
 
@@ -433,4 +434,18 @@ fn cancel_or_pause_ends_the_wait_for_an_image_without_the_leader() {
         assert_eq!(model.state.check_idle(true), Ok(()), "{control:?}");
         assert_eq!(model.rollout().next_node(Some(model.leader)), Some(id));
     }
+}
+
+#[test]
+fn accepted_downtime_opens_the_gates_only_if_the_layout_cannot_spare_a_node() {
+    let mut model = Model::new(Build::Good, false);
+    model.is_degraded = true;
+    let rollout = Rollout {
+        gates: Gates::AllowDowntime,
+        ..model.rollout().clone()
+    };
+    let mut observation = model.observe(false);
+    assert!(rollout.is_turn_unsafe(&observation));
+    observation.layout_can_spare = false;
+    assert_eq!(rollout.blocker(&observation), None);
 }

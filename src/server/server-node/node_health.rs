@@ -199,9 +199,13 @@ impl LocalNode {
     }
 
     /// Returns why `node` must not stop, from this node's view. A stop needs the consent of all live
-    /// nodes.
-    pub fn stop_blocker(&self, node: NodeId) -> Option<StopBlocker> {
+    /// nodes. `waives_parity` accepts that objects with less than the configured parity become
+    /// unreadable.
+    pub fn stop_blocker(&self, node: NodeId, waives_parity: bool) -> Option<StopBlocker> {
         let mut cluster = self.observe_cluster();
+        for report in cluster.reports.values_mut().filter(|_| waives_parity) {
+            report.lowest_parity = None;
+        }
         // The caller asks these nodes directly whether they have healed their slots.
         for peer in self.live_peers() {
             let report = cluster.reports.get_mut(&peer.node.as_u64());

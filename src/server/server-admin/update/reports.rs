@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use health::StopBlocker;
+use health::{NodeRisk, StopBlocker};
 use proto::admin::{RolloutReport, RolloutReportRequest};
-use rollout::{NodeReport, Observation, ObservedNode, RolloutState, TaskResult};
+use rollout::{Gates, NodeReport, Observation, ObservedNode, RolloutState, TaskResult};
 use server_node::drives::drive_handle::is_online;
 use types::NodeId;
 
@@ -20,8 +20,10 @@ impl Updater {
     pub(crate) fn report(&self, request: RolloutReportRequest) -> RolloutReport {
         let node = &self.node;
         let result = self.result.lock().clone();
+        let state = self.state();
+        let gates = state.unfinished().map(|rollout| rollout.gates);
         let can_spare = |next| {
-            let blocker = node.stop_blocker(next);
+            let blocker = node.stop_blocker(next, gates == Some(Gates::AllowDowntime));
             (blocker.is_none(), blocker != Some(StopBlocker::Raft))
         };
         let (sets_can_spare, raft_can_spare) = request
@@ -115,6 +117,11 @@ impl Updater {
             leader,
             nodes: nodes.into_iter().collect(),
             is_overdue: false,
+            layout_can_spare: client.is_some()
+                && matches!(
+                    self.node.node_risk(),
+                    None | Some(NodeRisk::StoredParity(_))
+                ),
         }
     }
 }
