@@ -1,6 +1,7 @@
 """The default parity survives a node, and every verdict on health follows the stored objects."""
 
 import json
+import time
 
 import pytest
 
@@ -42,7 +43,8 @@ def test_default_parity_survives_a_node_with_one_pattern_per_host(nodes, drives,
         bucket, objects = first.bucket(), {f"k{number}": body(number, MIB) for number in range(5)}
         for key, data in objects.items():
             first.s3.put_object(Bucket=bucket, Key=key, Body=data)
-        lab.wait_healed()
+        # Half of a set can read a write only after its leaseholder has marked it as committed.
+        time.sleep(2)
         last.kill()
         for key, data in objects.items():
             assert first.s3.get_object(Bucket=bucket, Key=key)["Body"].read() == data
