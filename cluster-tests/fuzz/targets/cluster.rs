@@ -72,15 +72,11 @@ pub(super) fn raft_commands(input: &[u8]) -> Option<()> {
 /// Decrypts a backup of the cluster state, given as its title line and the unencrypted state.
 pub(super) fn state_backup(input: &[u8]) -> Option<()> {
     assert!(Backup::parse(input).is_err());
-    let secret = ClusterSecret::from_bytes([7; 32]);
+    let cipher = StateCipher::new(&ClusterSecret::from_bytes([7; 32]));
     let (title, state) = input.split_at(input.iter().position(|byte| *byte == b'\n')? + 1);
-    let mut file = [
-        title,
-        &StateCipher::new(&secret).encrypt(title, 1, state).ok()?,
-    ]
-    .concat();
+    let mut file = [title, &cipher.encrypt(title, 1, state).ok()?].concat();
     file.extend(blake3::hash(&file).as_bytes());
-    let (_, state) = Backup::parse(&file).ok()?.decrypt(&secret).ok()?;
+    let (_, state) = Backup::parse(&file).ok()?.decrypt(&cipher).ok()?;
     check_state_encoding(&state);
     Some(())
 }

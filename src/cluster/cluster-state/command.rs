@@ -21,6 +21,7 @@ use crate::keys::KeysChange;
 use crate::limits::{Limits, Principal};
 use crate::node_ca::NodeCa;
 use crate::nodes::RegistryUpdate;
+use crate::secret_rotation::SecretRotation;
 use crate::settings::SettingsChange;
 use crate::setup::SetupProgress;
 use crate::sites::SiteChange;
@@ -203,6 +204,9 @@ pub enum Command {
     RevokeSessionKeys,
     /// Replaces the node CA with a newer one.
     SetNodeCa(NodeCa),
+    /// Replaces the root credential, node CA, session keys and built-in master keys, after the nodes
+    /// have stored a new cluster secret.
+    RotateSecret(Box<SecretRotation>),
     /// Replaces the rollout state with its direct successor.
     SetRollouts(Box<RolloutState>),
     /// Changes the primary or the standby site.
@@ -303,6 +307,7 @@ impl Command {
             | Self::Keys(_)
             | Self::RevokeSessionKeys
             | Self::SetNodeCa(_)
+            | Self::RotateSecret(_)
             | Self::SetRollouts(_)
             | Self::Sites(_)
             | Self::Jobs(_)

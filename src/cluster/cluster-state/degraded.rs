@@ -120,7 +120,7 @@ impl ClusterState {
         config: ClusterStateConfig,
     ) -> BoxFuture<'static, Result<Arc<Self>, Error>> {
         Box::pin(async move {
-            let cipher = StateCipher::new(&config.secret);
+            let cipher = config.cipher.clone();
             let (image, member) = match read_local_image(&config, &cipher).await {
                 Err(error @ Error::TooNew(_)) => return Err(error),
                 Err(error) if config.nodes.len() <= 1 => return Err(error),
@@ -174,8 +174,10 @@ impl ClusterState {
             } else {
                 self.fetch_image(node, ImageKind::WholeLog).await
             };
-            let is_usable =
-                |image: &StateImage| image.last == Some(last) && image.state.root.is_some();
+            let is_usable = |image: &StateImage| {
+                let secret = self.machine.view.check_secret(image.state.secret.version);
+                image.last == Some(last) && image.state.root.is_some() && secret.is_ok()
+            };
             let Some(image) = image.filter(is_usable) else {
                 return false;
             };

@@ -70,7 +70,9 @@ impl Command {
             | Self::ForBucket { command, .. } => command.required_level(),
             Self::Identity { change, .. } => change.required_level(),
             Self::SetBucketSetting { setting, .. } => setting.required_level(),
-            Self::Sites(SiteChange::LinkToPrimary { .. }) => FormatLevel::V10,
+            Self::Sites(SiteChange::LinkToPrimary { .. }) | Self::RotateSecret(_) => {
+                FormatLevel::V10
+            }
             Self::SetRegistry(_)
             | Self::ChangeDrives { .. }
             | Self::Keys(

@@ -30,8 +30,8 @@ const IMAGE: &str = include_str!("golden/level-9/image.json");
 const DRIVE: &str = include_str!("golden/level-9/drive.json");
 const BACKUP: &[u8] = include_bytes!("golden/level-9/backup.bin");
 
-fn secret() -> ClusterSecret {
-    ClusterSecret::from_bytes([7; 32])
+fn cipher() -> StateCipher {
+    StateCipher::new(&ClusterSecret::from_bytes([7; 32]))
 }
 
 fn parse<T: DeserializeOwned>(json: &str) -> T {
@@ -101,7 +101,7 @@ async fn assert_drive_yields_image(records: BTreeMap<String, Vec<u8>>) {
     let drive: Arc<dyn Drive> = Arc::new(MemoryDrive::at(0));
     let writes = records.into_iter().map(write).collect();
     drive.meta_write(writes).await.unwrap();
-    let local = LocalRaftState::read(vec![drive], &secret()).await.unwrap();
+    let local = LocalRaftState::read(vec![drive], &cipher()).await.unwrap();
     let image: StateImage = parse(IMAGE);
     assert_eq!(local.last_index(), image.index());
     assert_eq!(*local.state(), image.state);
@@ -111,7 +111,7 @@ async fn assert_drive_yields_image(records: BTreeMap<String, Vec<u8>>) {
 fn backup_decrypts() {
     let mut image: StateImage = parse(IMAGE);
     image.state.leases.clear();
-    let decrypted = Backup::parse(BACKUP).unwrap().decrypt(&secret()).unwrap();
+    let decrypted = Backup::parse(BACKUP).unwrap().decrypt(&cipher()).unwrap();
     assert_eq!(decrypted, (image.index(), image.state));
 }
 
@@ -272,6 +272,19 @@ fn setup_commands_apply_without_losing_a_field() {
 }
 
 #[test]
+fn secret_rotation_applies_without_losing_a_field() {
+    let state = apply_commands(1000, include_str!("golden/level-10/secret-rotation.jsonl"));
+    let expected = r#"{"generation":1,"version":5,"has_older_credentials":false,
+        "excluded":[],"replaced":[],"installations":[]}"#;
+    assert_preserves(&state.secret, expected);
+    let departures = r#"["Removed","Lost","Replaced"]"#;
+    assert_preserves(&parse::<Vec<crate::Departure>>(departures), departures);
+    let material = format!("{:?}", [7; 32]);
+    let history = format!(r#"{{"first":{material},"later":{{"5":{material}}}}}"#);
+    assert_preserves(&parse::<crate::SecretHistory>(&history), &history);
+}
+
+#[test]
 fn ldap_commands_apply_without_losing_a_field() {
     let state = apply_commands(6000, include_str!("golden/level-9/ldap.jsonl"));
     let users = &state.identities.users;
@@ -308,7 +321,7 @@ fn notification_and_replication_commands_apply_without_losing_a_field() {
 /// Real chunks are too large for a golden file, so this spells out their keys and manifest.
 #[tokio::test]
 async fn chunked_snapshot_opens() {
-    let cipher = StateCipher::new(&secret());
+    let cipher = cipher();
     let mut records = drive_records();
     let name = "raft/snapshot";
     let (sequence, snapshot) = cipher.decrypt(name.as_bytes(), &records[name]).unwrap();
@@ -335,7 +348,7 @@ async fn write_derived_files() {
     };
     let write = |name: &str, bytes: Vec<u8>| std::fs::write(directory.join(name), bytes).unwrap();
     let entries: Vec<Entry> = ENTRIES.lines().map(parse).collect();
-    let cipher = StateCipher::new(&secret());
+    let cipher = cipher();
 
     let mut image = StateImage::default();
     for entry in &entries {

@@ -38,7 +38,6 @@ use crate::raft::{
 };
 use crate::record_cipher::StateCipher;
 use crate::request_handler::IncomingSnapshot;
-use crate::secret::ClusterSecret;
 use crate::snapshot::{EncodedSnapshot, offload};
 use crate::state::State;
 use crate::transport::{
@@ -81,8 +80,8 @@ pub struct ClusterStateConfig {
     /// Whether the deployment is known to have had a Raft group. If so, this node never takes part
     /// in bootstrapping a new one.
     pub was_bootstrapped: bool,
-    /// The secret from which the record encryption key is derived.
-    pub secret: ClusterSecret,
+    /// Encrypts the records and backups.
+    pub cipher: StateCipher,
     /// The ID of this node.
     pub node: u64,
     /// All nodes, this one included.
@@ -103,11 +102,15 @@ pub struct ClusterStateConfig {
 
 impl ClusterStateConfig {
     /// Returns the configuration of a single-node deployment.
-    pub fn single_node(drives: Vec<Arc<dyn Drive>>, secret: ClusterSecret, node: u64) -> Self {
+    pub fn single_node(
+        drives: Vec<Arc<dyn Drive>>,
+        cipher: impl Into<StateCipher>,
+        node: u64,
+    ) -> Self {
         Self {
             drives,
             was_bootstrapped: false,
-            secret,
+            cipher: cipher.into(),
             node,
             nodes: BTreeMap::from([(node, NodeConfig::default())]),
             removed_nodes: BTreeSet::new(),
@@ -201,7 +204,7 @@ impl ClusterState {
     }
 
     async fn open_inner(config: ClusterStateConfig) -> Result<Arc<Self>, Error> {
-        let cipher = StateCipher::new(&config.secret);
+        let cipher = config.cipher.clone();
         let drives = config.drives.clone();
         let fallback = config.peer_fallback();
         let recorded = config.recorded_position().sequence;
@@ -226,7 +229,7 @@ impl ClusterState {
         records: Records,
         detached: Option<DetachedState>,
     ) -> Result<Arc<Self>, Error> {
-        let cipher = StateCipher::new(&config.secret);
+        let cipher = config.cipher.clone();
         let installation = Installation::read(&records)?;
         let has_seen_cluster = installation.has_seen_cluster
             || config.was_bootstrapped
@@ -266,8 +269,8 @@ impl ClusterState {
             incoming_snapshot: Mutex::default(),
             position,
             machine,
+            keyring_root: (cipher.history().first()).derive("sarsen 2026-12-24 keyring v1"),
             cipher,
-            keyring_root: config.secret.derive("sarsen 2026-12-24 keyring v1"),
             session_key_rotation: Arc::new(tokio::sync::Semaphore::new(1)),
             transport: network.transport,
             raw_transport: config.transport,
@@ -516,6 +519,9 @@ impl ClusterState {
                 "the command was {error}"
             )));
         }
+        if let Err(error) = self.machine.view.check_secret(command.required_secret()) {
+            return Err(ProposeError::Unavailable(error.to_string()));
+        }
         match self.raft.client_write(command).await {
             Ok(written) => Ok(Some(written.data)),
             Err(RaftError::APIError(
@@ -623,6 +629,12 @@ impl ClusterState {
                 "timed out waiting for a node to apply a Raft entry"
             );
         }
+    }
+
+    /// Whether this node has stopped following the leader because it missed a rotation of the
+    /// cluster secret.
+    pub fn lacks_secret(&self) -> bool {
+        self.machine.view.lacks_secret()
     }
 
     /// Returns the ID of this node.

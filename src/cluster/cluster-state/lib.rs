@@ -78,6 +78,8 @@ mod request_handler;
 mod retained_quotas;
 mod root;
 mod secret;
+mod secret_history;
+mod secret_rotation;
 mod session_keys;
 mod settings;
 mod setup;
@@ -128,6 +130,8 @@ pub use replication::{
 pub use retained_quotas::RetainedQuota;
 pub use root::RootVotes;
 pub use secret::{ClusterSecret, Share};
+pub use secret_history::{SecretHistory, SecretVersion};
+pub use secret_rotation::{Departure, SecretRotation, SecretState};
 pub use session_keys::SessionKeys;
 pub use settings::{Revision, Settings, SettingsChange};
 pub use setup::{SetupAction, SetupProgress, SetupRecord};

@@ -146,7 +146,7 @@ pub(crate) struct Mirror {
     members: MirrorMembers,
     pair: Pair,
     drives: Vec<Arc<dyn Drive>>,
-    cipher: StateCipher,
+    pub(crate) cipher: StateCipher,
     sequence: u64,
     /// Whether a majority of the drives has recorded where this run's sequence numbers start.
     is_sequence_reserved: bool,

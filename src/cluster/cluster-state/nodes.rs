@@ -78,6 +78,11 @@ impl State {
         used.peek().is_some() && used.all(|drive| drive.is_lost)
     }
 
+    /// Whether all drives of a node were removed.
+    pub(crate) fn is_node_removed(&self, node: u64) -> bool {
+        self.has_only(node, |_, role| role == DriveRole::Removed)
+    }
+
     /// Whether `command` would remove all remaining drives of a node, and so the node.
     pub(crate) fn is_node_removed_by(&self, node: u64, command: &Command) -> bool {
         let Command::ChangeDrives {

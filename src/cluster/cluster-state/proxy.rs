@@ -69,6 +69,9 @@ impl ClusterState {
                 {
                     self.machine.apply_fetched(generation, &entries);
                 }
+                if self.lacks_secret() {
+                    sleep(PROXY_DELAY).await;
+                }
                 // Let the other branch check whether the entry has arrived.
                 tokio::task::yield_now().await;
             }

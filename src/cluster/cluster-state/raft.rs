@@ -498,11 +498,12 @@ impl StateMachine {
             image = decode(&stored.image).map_err(missing)?;
             schedule.stats.bytes = json_len(&stored.image);
         }
+        let view = Arc::new(View::new(&image, mirror.cipher.clone()));
         Ok(Self {
             lacks_drives: Arc::clone(&mirror.lacks_drives),
             mirror: Arc::new(Mutex::new(mirror)),
             snapshot_end: SnapshotEnd::new(Some(image.last.next_index())),
-            view: Arc::new(View::new(&image)),
+            view,
             image: Arc::new(RwLock::new(image)),
             stored: Arc::new(RwLock::new(stored)),
             schedule: watch::Sender::new(schedule),

@@ -21,7 +21,6 @@ use crate::mirror::{Mirror, MirrorScan, PeerFallback};
 use crate::raft::{Installation, LogStore, Membership, StateMachine, Vote, log_id, open};
 use crate::record_cipher::StateCipher;
 use crate::replication::Replication;
-use crate::secret::ClusterSecret;
 use crate::state::State;
 use crate::transport::{
     GenerationTransport, PeerRaftStatus, RaftClient, RaftRequest, RaftResponse, RaftTransport,
@@ -122,27 +121,27 @@ impl LocalRaftState {
     /// Fails if too few drives are intact, or the records cannot be decrypted or are incomplete.
     pub fn read(
         drives: Vec<Arc<dyn Drive>>,
-        secret: &ClusterSecret,
+        cipher: &StateCipher,
     ) -> BoxFuture<'_, Result<Self, Error>> {
-        Box::pin(async move { Self::read_with_fallback(drives, secret, PeerFallback::None).await })
+        Box::pin(async move { Self::read_with_fallback(drives, cipher, PeerFallback::None).await })
     }
 
     /// Like [`Self::read`], but succeeds even if too many drives lost acknowledged writes.
     pub fn read_accepting_stale(
         drives: Vec<Arc<dyn Drive>>,
-        secret: &ClusterSecret,
+        cipher: &StateCipher,
     ) -> BoxFuture<'_, Result<Self, Error>> {
         Box::pin(async move {
-            Self::read_with_fallback(drives, secret, PeerFallback::AcceptStale).await
+            Self::read_with_fallback(drives, cipher, PeerFallback::AcceptStale).await
         })
     }
 
     async fn read_with_fallback(
         drives: Vec<Arc<dyn Drive>>,
-        secret: &ClusterSecret,
+        cipher: &StateCipher,
         fallback: PeerFallback,
     ) -> Result<Self, Error> {
-        let scan = MirrorScan::read(drives, StateCipher::new(secret), fallback, 0).await?;
+        let scan = MirrorScan::read(drives, cipher.clone(), fallback, 0).await?;
         let (mirror, records) = scan.open().await?;
         let (mut log, mut machine) = open(mirror, &records)?;
         let (last, _) = machine.applied_state().await.map_err(Error::raft)?;
@@ -163,10 +162,10 @@ impl LocalRaftState {
     /// [`Error::TooFewDrives`] if no majority of the drives responds, or one cannot be cleared.
     pub fn clear(
         drives: Vec<Arc<dyn Drive>>,
-        secret: &ClusterSecret,
+        cipher: &StateCipher,
     ) -> BoxFuture<'_, Result<Self, Error>> {
         Box::pin(async move {
-            let mirror = Mirror::clear(drives, StateCipher::new(secret)).await?;
+            let mirror = Mirror::clear(drives, cipher.clone()).await?;
             let (log, machine) = open(mirror, &BTreeMap::new())?;
             Ok(Self {
                 log,
@@ -257,6 +256,8 @@ impl LocalRaftState {
             .keys
             .make_mut()
             .merge_versions(&previous_keys.versions);
+        let held = self.machine.view.cipher.history().version();
+        state.keep_secret_rotation(&self.state(), held);
         // Revocations may have been lost, so revoke all sessions.
         let epoch = Epoch::new(generation, 0).as_u64();
         state.identities.make_mut().revoke_all_sessions(epoch);

@@ -12,7 +12,7 @@ use tokio::time::timeout;
 use crate::error::Error;
 use crate::handle::ClusterState;
 use crate::raft::{Entry, TypeConfig, Vote};
-use crate::snapshot::{EncodedSnapshot, offload};
+use crate::snapshot::{EncodedSnapshot, json_len, offload, required_secret};
 use crate::transport::{PeerRaftStatus, RaftRequest, RaftResponse, SnapshotChunk};
 
 /// How long a handler waits for Raft before it fails the request.
@@ -187,6 +187,7 @@ impl ClusterState {
         &self,
         request: AppendEntriesRequest<TypeConfig>,
     ) -> Result<AppendResult<TypeConfig>, Error> {
+        self.machine.view.check_secret_for(&request.entries)?;
         let result = self
             .raft
             .append_entries(request)
@@ -208,11 +209,16 @@ impl ClusterState {
         let Some(image) = self.incoming_snapshot.lock().push(&chunk)? else {
             return Ok(chunk.vote);
         };
-        let encode = move || EncodedSnapshot::new(chunk.meta, &image);
-        let snapshot = offload(chunk.offset, encode).await?;
+        let len = json_len(&image);
+        let encode = move || {
+            let snapshot = EncodedSnapshot::new(chunk.meta, &image)?;
+            Ok((snapshot, required_secret(&image)))
+        };
+        let (snapshot, secret) = offload(len, encode).await?;
         if snapshot.checksum != chunk.checksum {
             return Err(Error::Rejected("snapshot does not match its checksum"));
         }
+        self.machine.view.check_secret(secret)?;
         if self.is_installing.swap(true, Ordering::SeqCst) {
             return Err(Error::Rejected(INSTALLING));
         }

@@ -66,6 +66,15 @@ impl State {
         self.revoked_roots.len() >= REVOKED_ROOTS_MAX || self.revoked_roots.contains(credential)
     }
 
+    /// Whether this state holds `secret_key` as a current, revoked or configured one of root.
+    pub fn knows_root_secret_key(&self, secret_key: &str) -> bool {
+        let votes = &self.root_votes;
+        let configured = votes.presented.values().chain(&votes.agreed);
+        let all = configured.chain(&votes.displaced).chain(&self.revoked_roots);
+        all.chain(&self.root)
+            .any(|root| root.secret_key == secret_key)
+    }
+
     /// Whether `credential` is not revoked and differs from what `node` presented last.
     pub fn is_root_newly_configured(&self, node: u64, credential: &Credential) -> bool {
         !self.is_root_revoked(credential)

@@ -10,12 +10,14 @@ use drive::{FormatLevel, TooNew, TooOld};
 use flate2::Compression;
 use flate2::bufread::GzDecoder;
 use flate2::write::GzEncoder;
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
 
 use crate::error::Error;
 use crate::format_level::SUPPORTED_LEVEL;
 use crate::raft::{Snapshot, SnapshotMeta};
+use crate::secret_history::SecretVersion;
+use crate::secret_rotation::SecretState;
 use crate::view::StateImage;
 
 /// JSON up to this many bytes is neither compressed nor processed on a separate thread.
@@ -106,6 +108,22 @@ pub(crate) fn decode<T: DeserializeOwned>(encoded: &[u8]) -> Result<T, Error> {
     let read = GzDecoder::new(encoded).read_to_end(&mut json);
     read.map_err(Error::snapshot)?;
     serde_json::from_slice(&json).map_err(Error::snapshot)
+}
+
+/// Returns the secret that a node needs before it may store an encoded [`StateImage`]. An image
+/// that cannot be decoded needs none, because its installation fails.
+pub(crate) fn required_secret(encoded: &[u8]) -> SecretVersion {
+    #[derive(Deserialize)]
+    struct PartialImage {
+        state: PartialState,
+    }
+    #[derive(Deserialize)]
+    struct PartialState {
+        #[serde(default)]
+        secret: SecretState,
+    }
+    let image = decode::<PartialImage>(encoded);
+    image.map_or_else(|_| SecretVersion::default(), |it| it.state.secret.version)
 }
 
 /// Returns the uncompressed length of the output of [`encode`] (RFC 1952, 2.3.1: `ISIZE`).

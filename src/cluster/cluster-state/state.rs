@@ -24,6 +24,7 @@ use crate::node_ca::NodeCa;
 use crate::nodes::RegistryUpdate;
 use crate::retained_quotas::RetainedQuota;
 use crate::root::RootVotes;
+use crate::secret_rotation::SecretState;
 use crate::session_keys::SessionKeys;
 use crate::settings::Settings;
 use crate::setup::SetupRecord;
@@ -108,6 +109,9 @@ pub struct State {
     /// The CA of the node certificates.
     #[serde(default, skip_serializing_if = "NodeCa::is_initial")]
     pub node_ca: NodeCa,
+    /// The rotations of the cluster secret.
+    #[serde(default, skip_serializing_if = "SecretState::is_initial")]
+    pub secret: Shared<SecretState>,
     /// The highest level of the formats that nodes may write. It never decreases.
     pub format_level: FormatLevel,
     /// The rolling update or restart, and the drained nodes.
@@ -208,6 +212,7 @@ impl State {
             }
             Command::RevokeSessionKeys => self.session_keys.make_mut().revoke_all()?,
             Command::SetNodeCa(next) => self.node_ca.advance_to(next)?,
+            Command::RotateSecret(rotation) => self.rotate_secret(epoch, rotation)?,
             Command::SetRollouts(next) => self.set_rollouts(next)?,
             Command::Sites(change) => self.apply_site_change(change)?,
             Command::Jobs(change) => self.jobs.make_mut().apply(change, self.generation),

@@ -16,6 +16,8 @@ use crate::dedup::{ApplyResult, DedupTable, Outcome};
 use crate::error::Error;
 use crate::format_level::check_entry;
 use crate::raft::{Entry, LogId, Membership, StoredMembership};
+use crate::record_cipher::StateCipher;
+use crate::secret_history::SecretVersion;
 use crate::state::State;
 
 /// The contents of the state machine after a log entry, as stored in a snapshot.
@@ -32,15 +34,18 @@ impl StateImage {
     pub(crate) fn apply(&mut self, entry: &Entry) -> ApplyResult {
         let index = entry.log_id.index;
         let outcome = Outcome::Applied;
+        let mut result = ApplyResult { index, outcome };
         self.last = Some(entry.log_id);
         match &entry.payload {
             EntryPayload::Blank => {}
-            EntryPayload::Normal(command) => return self.apply_command(index, command),
+            EntryPayload::Normal(command) => result = self.apply_command(index, command),
             EntryPayload::Membership(membership) => {
                 self.membership = StoredMembership::new(self.last, membership.clone());
             }
         }
-        ApplyResult { index, outcome }
+        self.state
+            .track_secret_holders(self.membership.membership());
+        result
     }
 
     fn apply_command(&mut self, index: u64, command: &Command) -> ApplyResult {
@@ -75,15 +80,20 @@ pub(crate) struct View {
     fetched: Mutex<Option<StateImage>>,
     /// Set once a peer has sent something that this release cannot read.
     pub(crate) too_new: watch::Sender<Option<TooNew>>,
+    pub(crate) cipher: StateCipher,
+    /// The secret that the last refused entry or state needs.
+    wanted_secret: Mutex<SecretVersion>,
 }
 
 impl View {
-    pub(crate) fn new(local: &StateImage) -> Self {
+    pub(crate) fn new(local: &StateImage, cipher: StateCipher) -> Self {
         Self {
             state: RwLock::new(Arc::new(local.state.clone())),
             applied: watch::Sender::new(local.index()),
             fetched: Mutex::default(),
             too_new: watch::Sender::new(None),
+            cipher,
+            wanted_secret: Mutex::default(),
         }
     }
 
@@ -100,6 +110,30 @@ impl View {
         checked
             .map_err(Error::from)
             .inspect_err(|error| self.report_too_new(error))
+    }
+
+    /// Fails if this node lacks a secret. It would otherwise store the credentials that came with
+    /// that secret under an older one.
+    pub(crate) fn check_secret(&self, version: SecretVersion) -> Result<(), Error> {
+        if version == SecretVersion::default() || self.cipher.history().has_version(version) {
+            return Ok(());
+        }
+        *self.wanted_secret.lock() = version;
+        Err(Error::Rejected("this node lacks the new cluster secret"))
+    }
+
+    /// Applies [`Self::check_secret`] to received entries.
+    pub(crate) fn check_secret_for(&self, entries: &[Entry]) -> Result<(), Error> {
+        entries.iter().try_for_each(|entry| match &entry.payload {
+            EntryPayload::Normal(command) => self.check_secret(command.required_secret()),
+            EntryPayload::Blank | EntryPayload::Membership(_) => Ok(()),
+        })
+    }
+
+    /// Whether [`Self::check_secret`] has failed for a secret that this node still lacks.
+    pub(crate) fn lacks_secret(&self) -> bool {
+        let wanted = *self.wanted_secret.lock();
+        !self.cipher.history().has_version(wanted)
     }
 
     pub(crate) fn state(&self) -> Arc<State> {
@@ -144,7 +178,7 @@ impl View {
         let Some(first) = first.filter(|_| visible.state.generation == generation) else {
             return;
         };
-        if self.check_entries(entries).is_err() {
+        if self.check_entries(entries).is_err() || self.check_secret_for(entries).is_err() {
             return;
         }
         let image = fetched.get_or_insert_with(|| local.clone());
@@ -160,7 +194,9 @@ impl View {
     /// Publishes an image from outside this node's Raft, if it is ahead of the current one.
     pub(crate) fn adopt(&self, local: &StateImage, image: StateImage) {
         let mut fetched = self.fetched.lock();
-        if image.is_ahead_of(fetched.as_ref().unwrap_or(local)) {
+        if image.is_ahead_of(fetched.as_ref().unwrap_or(local))
+            && self.check_secret(image.state.secret.version).is_ok()
+        {
             self.publish(fetched.insert(image));
         }
     }
@@ -193,6 +229,7 @@ impl View {
 mod tests {
     use super::*;
     use crate::raft::log_id;
+    use crate::secret::ClusterSecret;
 
     fn entry(index: u64) -> Entry {
         Entry {
@@ -209,7 +246,10 @@ mod tests {
     #[test]
     fn view_never_skips_repeats_or_reverts_entries() {
         let mut local = StateImage::default();
-        let view = View::new(&local);
+        let view = View::new(
+            &local,
+            StateCipher::new(&ClusterSecret::generate().unwrap()),
+        );
         let visible = || (*view.watch_applied().borrow(), view.state().buckets.len());
         view.apply_fetched(&local, 0, &[entry(2)]);
         view.apply_fetched(&local, 1, &[entry(1)]);

@@ -14,7 +14,7 @@ use crate::mirror::{self, Mirror, RecordChange};
 use crate::raft::log_id;
 use crate::snapshot::EncodedSnapshot;
 use crate::view::StateImage;
-use crate::{ClusterSecret, ClusterStateConfig, Error, LocalRaftState, NodeConfig, StateCipher};
+use crate::{ClusterSecret, ClusterStateConfig, Error, LocalRaftState, NodeConfig};
 
 const TOO_NEW: FormatLevel = FormatLevel(SUPPORTED_LEVEL.0 + 1);
 
@@ -86,7 +86,7 @@ async fn newer_command_is_not_logged_until_level_is_raised() {
     node.propose(newer).await.unwrap();
     node.close().await;
 
-    let local = LocalRaftState::read(config.drives.clone(), &config.secret);
+    let local = LocalRaftState::read(config.drives.clone(), &config.cipher);
     let local = local.await.unwrap();
     assert!(local.state().buckets.contains_key("photos"));
     local.force_new_cluster(1, backup, 0).await.unwrap();
@@ -112,7 +112,7 @@ async fn stored_too_new_record_fails_every_open_without_writes() {
     let snapshot = (mirror::SNAPSHOT, too_new_snapshot().record.to_vec());
     for (name, content) in entries.into_iter().chain([snapshot]) {
         let config = config(&[2, 3]);
-        let opened = Mirror::open(config.drives.clone(), StateCipher::new(&config.secret));
+        let opened = Mirror::open(config.drives.clone(), config.cipher.clone());
         let mirror = Arc::new(tokio::sync::Mutex::new(opened.await.unwrap().0));
         let name = name.to_owned();
         let content = Some(content);
@@ -122,7 +122,7 @@ async fn stored_too_new_record_fails_every_open_without_writes() {
         for error in [
             ClusterState::open(config.clone()).await.err(),
             ClusterState::open_detached(config.clone()).await.err(),
-            LocalRaftState::read(config.drives.clone(), &config.secret)
+            LocalRaftState::read(config.drives.clone(), &config.cipher)
                 .await
                 .err(),
         ] {

@@ -18,7 +18,6 @@ use super::catch_up::{INCOMPLETE_KEY, encrypted_write};
 use super::{Mirror, PREFIX, RecordChange, SEQUENCE_GAP, record_key, scan_all, scan_within};
 use crate::error::Error;
 use crate::record_cipher::StateCipher;
-use crate::secret::ClusterSecret;
 
 pub(super) const MEMBERS_RECORD: &str = "drives";
 
@@ -31,10 +30,9 @@ pub struct MirrorMembers(Option<BTreeSet<u16>>);
 
 impl MirrorMembers {
     /// Reads the newest record on a node's drives.
-    pub fn read<'a>(drives: &'a [Arc<dyn Drive>], secret: &ClusterSecret) -> BoxFuture<'a, Self> {
-        let cipher = StateCipher::new(secret);
+    pub fn read<'a>(drives: &'a [Arc<dyn Drive>], cipher: &'a StateCipher) -> BoxFuture<'a, Self> {
         Box::pin(async move {
-            StoredMembers::load(&mut drives.to_vec(), &cipher)
+            StoredMembers::load(&mut drives.to_vec(), cipher)
                 .await
                 .members
         })
@@ -190,7 +188,7 @@ mod tests {
             let drives = (0..7).map(MemoryDrive::at).collect();
             let node = Self(
                 drives,
-                StateCipher::new(&ClusterSecret::generate().unwrap()),
+                StateCipher::new(&crate::ClusterSecret::generate().unwrap()),
             );
             let (mut mirror, _) = Mirror::open(node.select(0b111), node.1.clone())
                 .await

@@ -8,6 +8,8 @@ mod installations;
 mod net;
 #[path = "cluster/recovery.rs"]
 mod recovery;
+#[path = "cluster/secret_rotation.rs"]
+mod secret_rotation;
 #[path = "cluster/snapshots.rs"]
 mod snapshots;
 

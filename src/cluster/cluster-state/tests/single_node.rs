@@ -7,7 +7,7 @@ use std::time::Duration;
 use auth::Owner;
 use cluster_state::{
     Backup, ClusterSecret, ClusterState, ClusterStateConfig, Command, CommandError, Error,
-    LocalRaftState, ProposeError,
+    LocalRaftState, ProposeError, StateCipher,
 };
 use drive::{Drive, Fault, MemoryDrive};
 use tokio::time::timeout;
@@ -254,19 +254,22 @@ async fn backup_is_restored_over_unreadable_state() {
     let file = handle.back_up().await.unwrap();
     let lost = handle.propose(create("lost")).await.unwrap();
     handle.close().await;
-    let (_, backup) = Backup::parse(&file).unwrap().decrypt(&secret).unwrap();
+    let (_, backup) = Backup::parse(&file)
+        .unwrap()
+        .decrypt(&StateCipher::new(&secret))
+        .unwrap();
     let mut used = 0;
     for round in 1..=3 {
         // Replace the records with ones encrypted under an unknown secret.
         let unknown = ClusterSecret::generate().unwrap();
-        let other = LocalRaftState::clear(as_dyn_drives(&drives), &unknown)
+        let other = LocalRaftState::clear(as_dyn_drives(&drives), &unknown.into())
             .await
             .unwrap();
         other.force_new_cluster(1, backup.clone(), 0).await.unwrap();
-        let result = LocalRaftState::read(as_dyn_drives(&drives), &secret).await;
+        let result = LocalRaftState::read(as_dyn_drives(&drives), &StateCipher::new(&secret)).await;
         assert!(matches!(result, Err(Error::WrongSecret)));
 
-        let local = LocalRaftState::clear(as_dyn_drives(&drives), &secret)
+        let local = LocalRaftState::clear(as_dyn_drives(&drives), &StateCipher::new(&secret))
             .await
             .unwrap();
         let state = backup.clone().merge_for_restore(&local.state());
@@ -297,8 +300,11 @@ async fn restore_keeps_buckets_created_after_backup() {
     let file = handle.back_up().await.unwrap();
     let since = handle.propose(create("since")).await.unwrap();
     handle.close().await;
-    let (_, backup) = Backup::parse(&file).unwrap().decrypt(&secret).unwrap();
-    let local = LocalRaftState::read(as_dyn_drives(&drives), &secret)
+    let (_, backup) = Backup::parse(&file)
+        .unwrap()
+        .decrypt(&StateCipher::new(&secret))
+        .unwrap();
+    let local = LocalRaftState::read(as_dyn_drives(&drives), &StateCipher::new(&secret))
         .await
         .unwrap();
     let state = backup.merge_for_restore(&local.state());

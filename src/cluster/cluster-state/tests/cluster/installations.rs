@@ -93,7 +93,8 @@ async fn one_of_two_drives_suffices_once_the_position_is_recorded() {
     cluster.node(1).propose(create("kept")).await.unwrap();
     cluster.crash(1).await;
     cluster.crash(2).await;
-    let recovered = cluster_state::LocalRaftState::read(cluster.drives(2), &cluster.secret).await;
+    let recovered =
+        cluster_state::LocalRaftState::read(cluster.drives(2), &cluster.ciphers[&2]).await;
     assert!(recovered.unwrap().state().buckets.contains_key("kept"));
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use cluster_state::{
     ClusterSecret, ClusterState, ClusterStateConfig, Command, LocalRaftState, NodeConfig,
     PositionStore, RaftPosition, RaftTransport, RaftTransportError, RecoveryCheckError, State,
-    TransportFuture, query_raft_status,
+    StateCipher, TransportFuture, query_raft_status,
 };
 use drive::{Drive, MemoryDrive};
 use futures_util::future::{BoxFuture, join_all};
@@ -158,7 +158,8 @@ impl PositionStore for MemoryPosition {
 pub(crate) struct Cluster {
     pub(crate) positions: BTreeMap<u64, Arc<MemoryPosition>>,
     net: Arc<Net>,
-    pub(crate) secret: ClusterSecret,
+    /// The secrets that each node has stored.
+    pub(crate) ciphers: BTreeMap<u64, StateCipher>,
     drives: BTreeMap<u64, Vec<MemoryDrive>>,
     /// Whether starting nodes are configured as members of an existing deployment.
     pub(crate) was_bootstrapped: bool,
@@ -168,11 +169,13 @@ impl Cluster {
     /// Creates a cluster without starting its nodes.
     pub(crate) fn new(nodes: u64) -> Self {
         let drives = |node| (node, (0..3).map(MemoryDrive::at).collect());
+        let secret = ClusterSecret::generate().unwrap();
+        let cipher = |node| (node, StateCipher::new(&secret));
         Self {
             net: Arc::default(),
             positions: BTreeMap::new(),
             was_bootstrapped: false,
-            secret: ClusterSecret::generate().unwrap(),
+            ciphers: (1..=nodes).map(cipher).collect(),
             drives: (1..=nodes).map(drives).collect(),
         }
     }
@@ -226,7 +229,7 @@ impl Cluster {
             was_bootstrapped: self.was_bootstrapped,
             snapshot_every: cluster_state::SNAPSHOT_INTERVAL_ENTRIES,
             drives: self.drives(node),
-            secret: self.secret.clone(),
+            cipher: self.ciphers[&node].clone(),
             node,
             nodes: self
                 .drives
@@ -251,7 +254,8 @@ impl Cluster {
 
     /// Starts a node as a single-node deployment.
     pub(crate) async fn start_single_node(&self, node: u64) {
-        let config = ClusterStateConfig::single_node(self.drives(node), self.secret.clone(), node);
+        let config =
+            ClusterStateConfig::single_node(self.drives(node), self.ciphers[&node].clone(), node);
         let handle = ClusterState::open(config).await.unwrap();
         self.net.nodes.lock().insert(node, handle);
     }
@@ -272,7 +276,7 @@ impl Cluster {
         let others = self.nodes_except(&[node]);
         let statuses =
             query_raft_status(Arc::new(transport), &others, Duration::from_secs(1)).await;
-        let local = LocalRaftState::read(self.drives(node), &self.secret).await;
+        let local = LocalRaftState::read(self.drives(node), &self.ciphers[&node]).await;
         let local = local.unwrap();
         local.check_recovery(node, &statuses)?;
         let state = State::clone(&local.state());
