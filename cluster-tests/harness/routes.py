@@ -170,6 +170,8 @@ ADMIN = [
     ("PUT", "rotate-root", "", "root CreateUser"),
     ("POST", "node-ca/rotate", "", "root ConfigUpdate"),
     ("GET", "node-ca/status", "", "ServerInfo"),
+    ("POST", "secret/rotate", "", "root ConfigUpdate"),
+    ("GET", "secret/status", "", "ServerInfo"),
     ("GET", "standby/status", "", "ServerInfo"),
     ("PUT", "standby/add", "", "root ConfigUpdate"),
     ("PUT", "standby/discard", "", "root ConfigUpdate"),

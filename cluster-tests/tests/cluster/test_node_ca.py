@@ -41,7 +41,7 @@ def node_ca(node, command, *flags, root=ROOT):
     client = Client(node)
     client.variables["MC_HOST_lab"] = f"http://{root[0]}:{root[1]}@{node.address}"
     code, output, warnings = client.run("admin", "node-ca", command, "lab", *flags)
-    assert_equal((code, "run `admin root rotate` first" in warnings), (0, command == "rotate"), warnings)
+    assert_equal((code, "run `admin secret rotate` instead" in warnings), (0, command == "rotate"), warnings)
     return output.decode()
 
 

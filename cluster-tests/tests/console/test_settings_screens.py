@@ -142,6 +142,21 @@ def test_root_rotates_the_node_ca_and_its_password(open_console):
         console.sign_in(password="a-new-root-password")
 
 
+@pytest.mark.slow
+def test_root_rotates_the_cluster_secret(open_console):
+    with with_console(Server(drives=1)) as server:
+        console = open_console(server.console_url).sign_in()
+        console.goto("/settings/security")
+        console.click("Rotate cluster secret")
+        console.fill("New root password", "a-new-root-password")
+        console.fill("Repeat new root password", "a-new-root-password")
+        console.fill("Current password", PASSWORD)
+        console.submit("Rotate")
+        console.expect_text("Sign in again")
+        assert_error("SignatureDoesNotMatch", server.client().list_buckets)
+        console.sign_in(password="a-new-root-password")
+
+
 def test_migration_tab_shows_the_commands_and_a_live_count(server, console):
     console.click("Settings", "link")
     console.click("Migration", "link")

@@ -166,7 +166,7 @@ impl AdminContext {
     }
 
     /// Decrypts the request body and parses it as JSON.
-    pub(crate) async fn decrypt_json_body<T: DeserializeOwned>(&self) -> Result<T, S3Error> {
+    pub async fn decrypt_json_body<T: DeserializeOwned>(&self) -> Result<T, S3Error> {
         from_json(&self.decrypt_body().await?)
     }
 

@@ -124,6 +124,10 @@ pub enum NodeOp {
     },
     /// Returns the progress of that rotation.
     NodeCaStatus,
+    /// Rotates the cluster secret, and the credentials that it protects. Only root may do this.
+    RotateSecret,
+    /// Returns the progress of that rotation.
+    SecretStatus,
     /// Returns the findings of the advisor.
     Advisor,
     /// Returns the fault-tolerance map.
@@ -215,6 +219,8 @@ impl NodeOp {
                 revoke_sessions: query.value("revokeSessions") == Some("true"),
             },
             ("GET", "node-ca/status") => Self::NodeCaStatus,
+            ("POST", "secret/rotate") => Self::RotateSecret,
+            ("GET", "secret/status") => Self::SecretStatus,
             ("GET", "advisor") => Self::Advisor,
             ("GET", "fault-tolerance") => Self::FaultMap(FaultMapRequest::parse(query)?),
             ("GET", "metrics-history") => Self::MetricsHistory(HistoryRequest::parse(query)?),
@@ -252,8 +258,12 @@ impl NodeOp {
             Self::StartRebalance | Self::RebalanceStatus | Self::StopRebalance => {
                 &[Action::Rebalance]
             }
-            Self::EventBacklog(_) | Self::RotateNodeCa { .. } => &[Action::ConfigUpdate],
-            Self::Advisor | Self::NodeCaStatus | Self::FaultMap(_) => &[Action::ServerInfo],
+            Self::EventBacklog(_) | Self::RotateNodeCa { .. } | Self::RotateSecret => {
+                &[Action::ConfigUpdate]
+            }
+            Self::Advisor | Self::NodeCaStatus | Self::SecretStatus | Self::FaultMap(_) => {
+                &[Action::ServerInfo]
+            }
             Self::MetricsHistory(_) => &[Action::ServerInfo, Action::Prometheus],
             Self::ListJobs => &[Action::Heal],
             Self::ParityStatus => &[Action::ServerInfo, Action::ConfigUpdate],

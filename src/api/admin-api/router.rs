@@ -360,7 +360,7 @@ fn authorize(
         Op::Cluster(ClusterOp::ExportIam) => {
             CredentialLimits::of(requester.identity(), state).is_limited()
         }
-        Op::RotateRoot | Op::Node(NodeOp::RotateNodeCa { .. }) => !is_root,
+        Op::RotateRoot | Op::Node(NodeOp::RotateNodeCa { .. } | NodeOp::RotateSecret) => !is_root,
         Op::Node(NodeOp::Layout(op)) => op.needs_root() && !is_root,
         Op::Standby(op) => op.needs_root() && !is_root,
         _ => false,

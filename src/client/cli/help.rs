@@ -42,7 +42,7 @@ const GROUPS: [(&str, &str, &str); 11] = [
     (
         "admin",
         "Configuration",
-        "config apply cluster limit kms node-ca",
+        "config apply cluster limit kms node-ca secret",
     ),
     (
         "admin",

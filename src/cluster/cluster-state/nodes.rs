@@ -79,7 +79,7 @@ impl State {
     }
 
     /// Whether all drives of a node were removed.
-    pub(crate) fn is_node_removed(&self, node: u64) -> bool {
+    pub fn is_node_removed(&self, node: u64) -> bool {
         self.has_only(node, |_, role| role == DriveRole::Removed)
     }
 

@@ -70,7 +70,9 @@ impl State {
     pub fn knows_root_secret_key(&self, secret_key: &str) -> bool {
         let votes = &self.root_votes;
         let configured = votes.presented.values().chain(&votes.agreed);
-        let all = configured.chain(&votes.displaced).chain(&self.revoked_roots);
+        let all = configured
+            .chain(&votes.displaced)
+            .chain(&self.revoked_roots);
         all.chain(&self.root)
             .any(|root| root.secret_key == secret_key)
     }

@@ -236,6 +236,10 @@ checks! {
          anonymous set download`.";
     WeakRootPassword, "weak-root-password", Warning,
         "Run `sarsen admin root rotate`.";
+    SecretRotationUnfinished, "secret-rotation-unfinished", Warning,
+        "Run `sarsen admin secret rotate`.";
+    SecretOnDepartedNode, "secret-on-departed-node", Notice,
+        "Unless its drives and state directory are erased, run `sarsen admin secret rotate`.";
     SetupFailed, "setup-failed", Warning,
         "Correct the cause that the node logs with `failed to apply the setup file`.";
     RootCredentialMismatch, "root-credential-mismatch", Notice,

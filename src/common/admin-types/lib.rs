@@ -52,6 +52,7 @@ mod openapi;
 pub mod parity;
 pub mod pools;
 pub mod replication;
+pub mod secret;
 pub mod service;
 pub mod speed_test;
 pub mod standby;

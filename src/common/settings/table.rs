@@ -59,7 +59,7 @@ table! {
         /// Same as `--metadata-dir`: a directory [on an SSD](../deploy/metadata-ssd.md) for the
         /// index and the Raft log.
         METADATA_DIR: PathBuf = path();
-        /// 32 bytes in hex or base64, the same on every node. It cannot be changed.
+        /// 32 bytes in hex or base64, the same on every node. Change it only with `admin secret rotate`.
         CLUSTER_SECRET: String = secret(), file(), unset("generated at the first start");
         /// Accept drives in memory (tmpfs). For tests only.
         CI_CD: bool = switch(), default("off");

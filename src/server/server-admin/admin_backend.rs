@@ -21,6 +21,7 @@ mod node_ca;
 mod parity;
 mod providers;
 mod public_buckets;
+mod secret;
 mod service;
 mod status;
 
@@ -280,6 +281,8 @@ async fn dispatch(
             node_ca::rotate(revoke_sessions, admin, ctx).await
         }
         NodeOp::NodeCaStatus => node_ca::status(admin, ctx),
+        NodeOp::RotateSecret => secret::rotate(admin, ctx).await,
+        NodeOp::SecretStatus => secret::status(admin, ctx).await,
         NodeOp::FaultMap(request) => fault_map::handle(request, admin, ctx).await,
         NodeOp::MetricsHistory(request) => history::metrics(request, admin, ctx).await,
         NodeOp::ListJobs => jobs::list(admin, ctx).await,

@@ -153,6 +153,10 @@ fn check_node(address: &str, node: &NodeFacts, now_s: u64, findings: &mut Findin
             "the cluster secret is stored on the drives that it encrypts",
         );
     }
+    if node.has_unfinished_rotation {
+        let condition = "the credentials are older than the cluster secret";
+        add(Check::SecretRotationUnfinished, condition);
+    }
     if node.has_setup_failed {
         add(Check::SetupFailed, "the setup file is not applied");
     }
@@ -516,6 +520,15 @@ fn check_configuration(facts: &Facts, findings: &mut Findings) {
     {
         let condition = "clients send the ACL public-read, but ACLs are disabled";
         findings.add_to_group(Check::AclIgnored, "bucket", bucket, condition);
+    }
+    for node in &facts.departed_nodes {
+        let condition = format!("{} with the current cluster secret", node.reason);
+        findings.add_to_group(
+            Check::SecretOnDepartedNode,
+            "node",
+            &node.address,
+            &condition,
+        );
     }
     if let Some(warning) = &facts.weak_password {
         findings.add(Check::WeakRootPassword, "", warning);

@@ -12,6 +12,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use server_node::bucket_usage::report_drive_usage;
 use server_node::local_node::LocalNode;
+use server_node::secret_update::{AdoptionStep, SecretUpdate, secret_report};
 use types::NodeId;
 
 use crate::speedtest::{drives, network, objects};
@@ -105,6 +106,20 @@ async fn execute(
         Request::GetKeyConfig(_) => Response::GetKeyConfig(pb::KeyConfigResponse {
             config_id: node.keyring.source().config_id(),
         }),
+        Request::GetSecretReport(_) => Response::GetSecretReport(secret_report(node)),
+        Request::StoreSecret(request) => {
+            let update = SecretUpdate::decrypt(&request.update, &node.topology);
+            let step = if request.activate {
+                AdoptionStep::Activate
+            } else {
+                AdoptionStep::Prepare
+            };
+            update
+                .ok_or("malformed request")?
+                .store(&node.topology, step)
+                .await?;
+            Response::StoreSecret(Empty {})
+        }
         Request::TestObjects(phase) => Response::TestObjects(objects::run(node, phase).await?),
         Request::TestDrives(request) => {
             Response::TestDrives(drives::run(&node.topology, &decode(request)?).await)

@@ -44,12 +44,7 @@ impl NodeAdminServer {
 
     /// Starts handling requests from operator commands and, through `host`, from peers.
     pub fn open(&self, node: Arc<LocalNode>, updater: Arc<Updater>, host: Option<&RpcServer>) {
-        let key = RootKey::new(
-            Arc::clone(&node.cluster_state),
-            &node.node_ca,
-            &node.topology.secret,
-            None,
-        );
+        let key = RootKey::new(Arc::clone(&node.cluster_state), &node.node_ca);
         let handler = Arc::new(RequestHandler {
             node,
             key,

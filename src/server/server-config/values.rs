@@ -16,7 +16,7 @@ impl SecretBytes {
     }
 
     /// Reads 64 hexadecimal digits or base64 of 32 bytes.
-    pub(crate) fn parse(text: &str) -> Option<Self> {
+    pub fn parse(text: &str) -> Option<Self> {
         let text = text.trim();
         let bytes = if text.len() == 64 {
             hex::decode(text).ok()?

@@ -35,5 +35,6 @@ pub mod replicator;
 pub mod reprotection;
 pub mod root_credential;
 pub mod s3_service;
+pub mod secret_update;
 pub mod status_log;
 pub mod streaming;

@@ -443,6 +443,7 @@ impl MonitoredNode for LocalNode {
             setup_failed,
             root_mismatch: mismatch_reason(self, &state).is_some(),
             node_ca: self.node_ca.version(),
+            secret_generation: self.cluster_state.view().secret.generation,
             state_degraded: self.cluster_state.lacks_drives() || self.cluster_state.is_read_only(),
             self_check: self.self_check(),
             advisor: self.advisor_results.lock().clone(),

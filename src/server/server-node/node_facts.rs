@@ -75,6 +75,8 @@ pub struct NodeFacts {
     pub has_secret_on_drives: bool,
     /// Whether its configured root credential is not in effect.
     pub has_root_mismatch: bool,
+    /// Whether its cluster secret is newer than the credentials in the cluster state.
+    pub has_unfinished_rotation: bool,
     /// Whether its setup file is not applied. The error is left out, because it can name users.
     pub has_setup_failed: bool,
     /// The buckets with ACLs disabled for which it has recently received `public-read`.
@@ -184,6 +186,7 @@ impl LocalNode {
                 ignored_acl_buckets: self
                     .ignored_acls
                     .buckets(&self.cluster_state.view(), self.cluster_state.now()),
+                has_unfinished_rotation: crate::secret_update::is_unfinished(self),
                 has_root_mismatch: mismatch_reason(self, &self.cluster_state.view()).is_some(),
             }
         })

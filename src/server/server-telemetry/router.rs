@@ -283,6 +283,7 @@ mod tests {
                 root_mismatch: false,
                 setup_failed: false,
                 node_ca: cluster_state::CaVersion::default(),
+                secret_generation: 0,
                 state_degraded: false,
                 advisor: Vec::new(),
                 self_check: Default::default(),

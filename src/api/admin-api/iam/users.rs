@@ -32,7 +32,7 @@ pub(crate) fn status_label(enabled: bool) -> String {
 }
 
 /// Checks that a credential can sign requests and meets the length limits.
-pub(crate) fn check_credential(credential: &Credential) -> Result<(), S3Error> {
+pub fn check_credential(credential: &Credential) -> Result<(), S3Error> {
     let name = &credential.access_key;
     let secret = &credential.secret_key;
     if name.len() < ACCESS_KEY_LEN_MIN || AccessKey::parse(name).is_none() {

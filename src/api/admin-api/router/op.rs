@@ -356,7 +356,7 @@ impl Op {
         matches!(
             self,
             Self::Cluster(ClusterOp::ImportIam(_) | ClusterOp::ImportBuckets(_))
-                | Self::Node(NodeOp::Service(..) | NodeOp::Update(_))
+                | Self::Node(NodeOp::Service(..) | NodeOp::Update(_) | NodeOp::RotateSecret)
         )
     }
 

@@ -22,6 +22,7 @@ mod parity;
 pub(crate) mod policies;
 mod prometheus;
 mod root;
+mod secret;
 mod tenants;
 mod trace;
 mod update;
@@ -74,6 +75,9 @@ pub(crate) enum AdminCommand {
     /// Rotate the CA that signs the node certificates.
     #[command(subcommand)]
     NodeCa(node_ca::NodeCaCommand),
+    /// Rotate the cluster secret, after a leak or the removal of a node.
+    #[command(subcommand)]
+    Secret(secret::SecretCommand),
     /// Manage master keys for object encryption.
     #[command(subcommand)]
     Kms(kms::KmsCommand),
@@ -152,6 +156,7 @@ impl AdminCommand {
             Self::Top(command) => command.run(session).await,
             Self::Root(subcommand) => subcommand.run(session).await,
             Self::NodeCa(command) => command.run(session).await,
+            Self::Secret(command) => command.run(session).await,
             Self::Kms(subcommand) => subcommand.run(session).await,
             Self::Config(subcommand) => subcommand.run(session).await,
             Self::Event(subcommand) => subcommand.run(session).await,

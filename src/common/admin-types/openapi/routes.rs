@@ -11,7 +11,7 @@ use super::body::{
 use crate::{
     access, access_keys as keys, advisor, batch, buckets, bulk, config, damage, diagnostics,
     events, fault_map, heal, history, iam, iam_archive, info, jobs, kms, layout, lifecycle, links,
-    node_ca, parity, pools, replication, service, speed_test, standby, tenants, update,
+    node_ca, parity, pools, replication, secret, service, speed_test, standby, tenants, update,
 };
 
 type ByName<T> = BTreeMap<String, T>;
@@ -440,6 +440,12 @@ pub(super) const ROUTES: &[Route] = routes! {
         GET "node-ca/status" ["ServerInfo"], Empty => node_ca::NodeCaStatus;
         /// Starts a rotation of the node CA. Returns 409 during a rotation. Only for root.
         POST "node-ca/rotate" [] "revokeSessions=boolean", Empty => node_ca::NodeCaStatus;
+        /// Returns which nodes have the current cluster secret, and which have left with it.
+        GET "secret/status" ["ServerInfo"], Empty => secret::SecretStatus;
+        /// Replaces the cluster secret, root's secret key, the node CA, the session keys and the
+        /// built-in master keys. Complete once `secret/status` reports it. Only for root.
+        POST "secret/rotate" [],
+            Encrypted<secret::RotateSecretRequest> => secret::RemainingCredentials;
     }
 
     "Layout" {

@@ -156,6 +156,7 @@ impl ClusterAdmin {
             sites: sites.ok(),
             paused_jobs: state.jobs.controls.paused.clone(),
             drained_nodes: drained.map(|id| self.address(NodeId::new(*id))).collect(),
+            departed_nodes: super::secret::departed_nodes(self, &state),
             rollout: state.rollouts.unfinished().map(|rollout| RolloutFacts {
                 kind: rollout.goal.name(),
                 status: rollout.status_name(),

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use admin_types::iam::PublicAccess;
 use admin_types::jobs::JobKind;
+use admin_types::secret::DepartedNode;
 use admin_types::standby::SiteStatus;
 use health::{NodeRisk, Uncertainty};
 use server_node::drives::sharing::SharedDisk;
@@ -21,6 +22,8 @@ pub(crate) struct Facts {
     pub(crate) unresponsive_nodes: BTreeMap<String, Vec<String>>,
     pub(crate) offline_nodes: Vec<String>,
     pub(crate) drained_nodes: Vec<String>,
+    /// The nodes that have left with the current cluster secret.
+    pub(crate) departed_nodes: Vec<DepartedNode>,
     /// The nodes that a restored layout waits for.
     pub(crate) unreported_nodes: BTreeSet<String>,
     pub(crate) spare_drives: Vec<String>,

@@ -300,6 +300,12 @@ const CASES: &[Case] = &[
     (Check::WeakRootPassword, |facts| {
         facts.weak_password = Some("short".into())
     }),
+    (Check::SecretRotationUnfinished, |facts| {
+        facts.node().has_unfinished_rotation = true
+    }),
+    (Check::SecretOnDepartedNode, |facts| {
+        facts.departed_nodes.push(Default::default())
+    }),
     (Check::SetupFailed, |facts| {
         facts.node().has_setup_failed = true
     }),

@@ -12,7 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use cluster_state::ClusterState;
+use cluster_state::{ClusterState, SecretHistory};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use parking_lot::Mutex;
@@ -366,9 +366,18 @@ impl Bootstrapper {
 
     fn reply(&self, message: JoinMessage) -> JoinResponse {
         let registry = self.registry();
+        let topology = self.topology.lock().upgrade();
+        let history = topology.map(|open| open.cipher.history());
         match &self.state.lock().0 {
             BootstrapState::Decided(decision) => {
                 let mut decision = decision.clone();
+                if let Some(history) = history.filter(SecretHistory::is_rotated) {
+                    let Ok(record) = history.encrypt() else {
+                        return JoinResponse::Unknown;
+                    };
+                    decision.secret = *history.current().bytes();
+                    decision.history = hex::encode(record);
+                }
                 if registry.version()
                     > Registry::parse(&decision.registry)
                         .unwrap_or_default()

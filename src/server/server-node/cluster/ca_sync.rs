@@ -1,12 +1,13 @@
-//! Fetches the node CA after a missed rotation, and exchanges certificates during a rotation.
+//! Fetches the node CA and the cluster secret after a missed rotation, and exchanges certificates
+//! during a rotation.
 //!
-//! Nodes with different CAs cannot connect, so the CA travels through the join exchange. The caller
-//! proves the current root credential, and needs the cluster secret to decrypt the response.
+//! Nodes with different CAs cannot connect, so both travel through the join exchange. The caller
+//! proves the current root credential, and needs a cluster secret to decrypt the response.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_state::{CaPhase, CaVersion};
+use cluster_state::{CaPhase, CaVersion, Credential};
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
@@ -31,18 +32,19 @@ const FETCH_RETRY_INTERVAL: Duration = Duration::from_secs(3);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Returns the encoded response to [`BootstrapRequest::GetNodeCa`] for an authenticated caller.
+/// `root` is the current root credential, if the caller has proved it.
 pub(crate) fn export_ca(
     known: CaVersion,
     ca: Option<&CaManager>,
+    root: Option<Credential>,
     caller: &JoinCaller,
     log: &JoinLog,
 ) -> Vec<u8> {
-    let record = ca.and_then(|ca| ca.export(known));
-    if record.is_some() {
+    let response = ca.zip(root).and_then(|(ca, root)| ca.export(known, root));
+    if response.is_some() {
         log.record_ca_release(caller);
     }
-    let record = record.unwrap_or_default().into();
-    NodeCaResponse { record }.encode_to_vec()
+    response.unwrap_or_default().encode_to_vec()
 }
 
 /// Keeps this node's CA compatible with that of its peers.
@@ -99,7 +101,11 @@ impl CaSync {
                 self.ca.confirm(version);
             }
             results.retain(|(_, result)| *result == Probe::OtherCa);
-            let mismatched: Vec<NodeId> = results.into_iter().map(|(node, _)| node).collect();
+            let mut mismatched: Vec<NodeId> = results.into_iter().map(|(node, _)| node).collect();
+            if self.acceptor.lacks_secret() {
+                mismatched = Vec::from_iter(self.topology.nodes());
+                mismatched.retain(|node| *node != self.topology.node_id);
+            }
             if !mismatched.is_empty() && !self.fetch(&mismatched).await && !is_reissuing {
                 sleep(FETCH_RETRY_INTERVAL).await;
             }
@@ -123,7 +129,7 @@ impl CaSync {
         probes
     }
 
-    /// Asks `nodes` in turn. Returns whether one of them supplied a newer CA.
+    /// Asks `nodes` in turn. Returns whether one of them supplied what this node lacks.
     async fn fetch(&mut self, nodes: &[NodeId]) -> bool {
         if nodes.is_empty() {
             return false;
@@ -135,14 +141,15 @@ impl CaSync {
             let response =
                 rpc::join::call(JOIN_ALPN, address, &keys, &request, FETCH_TIMEOUT).await;
             let decode = |bytes: Vec<u8>| NodeCaResponse::decode(&bytes[..]).unwrap_or_default();
-            let remedy = match response.map(|bytes| decode(bytes).record) {
-                Ok(record) if record.is_empty() => continue,
-                Ok(record) if self.ca.import(&record, address) => return true,
-                Ok(_) => {
-                    "the peer's CA does not descend from this node's; check the mounts, or replace the outdated node"
-                }
+            let remedy = match response.map(decode) {
+                Ok(response) if response.record.is_empty() => continue,
+                Ok(response) => match self.ca.import(&response, address).await {
+                    Ok(()) if self.acceptor.lacks_secret() => continue,
+                    Ok(()) => return true,
+                    Err(remedy) => remedy,
+                },
                 Err(JoinError::WrongKey) => {
-                    "if this node missed a rotation, restart it with the current root credential; if it was also restored or recovered, that discards the changes that its peers have accepted since"
+                    "if this node missed a rotation, restart it with the current root credential, and the current SARSEN_CLUSTER_SECRET if it has one; if it was also restored or recovered, that discards the changes that its peers have accepted since".to_owned()
                 }
                 Err(error) => {
                     tracing::debug!(address, %error, "failed to fetch the node CA");

@@ -5,7 +5,7 @@ use std::io::{self, IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use cluster_state::{LocalRaftState, State};
+use cluster_state::{LocalRaftState, State, StateCipher};
 use drive::{
     DamagePolicy, Drive, DriveFormat, KeySpace, LocalDrive, Options, RecordKey, Scan,
     VersionSelector,
@@ -63,11 +63,11 @@ pub(crate) async fn discard_damage(
     let mut drives = discovery.deployment_drives();
     drives.retain(|(_, formatted)| formatted.standalone && !discovery.has_parity());
     for (path, DriveFormat { identity, .. }) in drives {
-        let secret = discovery.secret()?;
+        let history = discovery.secret_history()?;
         let open = |on_damage| {
             let options = Options {
                 on_damage,
-                ..Options::new(secret.drive_secret())
+                ..Options::new(history.first().drive_secret())
             };
             block_in_place(|| LocalDrive::open(path, identity, &options))
         };
@@ -78,8 +78,9 @@ pub(crate) async fn discard_damage(
         let Some(loss) = block_in_place(|| drive.assess_loss()).map_err(drive_error(path))? else {
             continue;
         };
+        let cipher = StateCipher::with_history(history.clone());
         let local_state =
-            LocalRaftState::read_accepting_stale(vec![Arc::new(drive)], &secret).await;
+            LocalRaftState::read_accepting_stale(vec![Arc::new(drive)], &cipher).await;
         if let Err(error @ cluster_state::Error::TooNew(_)) = local_state {
             return Err(error.into());
         }

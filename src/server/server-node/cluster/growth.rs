@@ -113,8 +113,7 @@ pub(super) async fn check_new_peers(
         ));
     }
     // Only a node of this deployment passes the handshake, and only this process has the port.
-    let secret = &node.topology.secret;
-    let key = RootKey::new(Arc::clone(&node.cluster_state), &node.node_ca, secret, None);
+    let key = RootKey::new(Arc::clone(&node.cluster_state), &node.node_ca);
     let request = pb::OperatorRequest {
         kind: Some(pb::operator_request::Kind::GetRunningRelease(
             proto::Empty {},

@@ -26,6 +26,9 @@ pub(crate) struct BootstrapDecision {
     pub(crate) registry: String,
     /// The responder's node CA, so that a joining node never trusts a retired one.
     pub(crate) node_ca: NodeCa,
+    /// The earlier secrets, encrypted with `secret`, in hexadecimal. Empty before the first rotation.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    pub(crate) history: String,
 }
 
 impl BootstrapDecision {
@@ -35,6 +38,7 @@ impl BootstrapDecision {
             secret,
             registry: String::new(),
             node_ca: NodeCa::default(),
+            history: String::new(),
         }
     }
 
@@ -295,7 +299,7 @@ convert_oneof!(JoinResponse => pb::JoinResponse, pb::join_response::Kind {
 });
 convert_struct!(JoinMessage => pb::JoinMessage { hello, request, address, token });
 convert_struct!(Hello => pb::Hello { from, drives, clock_ms, deployment });
-convert_struct!(BootstrapDecision => pb::Decision { deployment, secret, registry, node_ca });
+convert_struct!(BootstrapDecision => pb::Decision { deployment, secret, registry, node_ca, history });
 convert_struct!(WireBallot => pb::Ballot { round, node });
 convert_enum!(Denial => pb::DenialReason {
     NotConfigured, ConfigurationDiffers, Unreachable, NotJoining,

@@ -8,16 +8,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use cluster_state::{CaPhase, CaVersion, ClusterState, KeyMaterial, NodeCa, StateCipher};
+use cluster_state::{
+    CaPhase, CaVersion, ClusterState, Credential, KeyMaterial, NodeCa, SecretVersion, StateCipher,
+};
 use drive::{Drive, MetaWrite};
 use futures_util::future::join_all;
 use parking_lot::Mutex;
+use proto::bootstrap::NodeCaResponse;
 use rpc::{CertificateAuthority, Credentials};
+use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 use types::DriveId;
 
 use crate::drives::discovery::Topology;
 use crate::drives::drive_handle::{DriveHandle, is_online};
+use crate::secret_update::{AdoptionStep, SecretUpdate};
 
 /// The name of the copy in a drive's metadata store.
 const RECORD_NAME: &[u8] = b"node-ca";
@@ -26,8 +31,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Holds the newest CA that this node knows, and the TLS credentials that follow from it.
 pub struct CaManager {
-    topology: Arc<Topology>,
-    cipher: StateCipher,
+    pub(super) topology: Arc<Topology>,
     credentials: Credentials,
     /// The version that was on the drives at startup.
     pub(crate) loaded: CaVersion,
@@ -49,7 +53,7 @@ fn authorities(
     topology: &Topology,
     ca: &NodeCa,
 ) -> Result<(CertificateAuthority, Vec<CertificateAuthority>), rpc::Error> {
-    let initial = topology.secret.node_seed(topology.deployment);
+    let initial = (topology.cipher.history().first()).node_seed(topology.deployment);
     let build = |seed: Option<&KeyMaterial>| {
         CertificateAuthority::new(seed.map_or(&*initial, KeyMaterial::expose))
     };
@@ -86,10 +90,9 @@ async fn read_copy(handle: &DriveHandle, cipher: &StateCipher) -> Option<NodeCa>
 impl CaManager {
     /// Reads the newest copy from this node's drives. Without one, uses the initial CA.
     pub(crate) async fn load(topology: &Arc<Topology>) -> Result<Arc<Self>, rpc::Error> {
-        let cipher = StateCipher::new(&topology.secret);
         let reads: Vec<_> = topology
             .local_handles()
-            .map(|handle| read_copy(handle, &cipher))
+            .map(|handle| read_copy(handle, &topology.cipher))
             .collect();
         let copies: Vec<NodeCa> = join_all(reads).await.into_iter().flatten().collect();
         if copies.is_empty() {
@@ -102,7 +105,6 @@ impl CaManager {
         let (issuer, trusted) = authorities(topology, &current)?;
         Ok(Arc::new(Self {
             topology: Arc::clone(topology),
-            cipher,
             credentials: Credentials::new(topology.node_id, &issuer, &trusted)?,
             loaded: current.version(),
             state: Mutex::new(CaState {
@@ -127,6 +129,11 @@ impl CaManager {
     /// Returns the version of [`Self::current`], which may not be stored yet.
     pub fn version(&self) -> CaVersion {
         self.state.lock().current.version()
+    }
+
+    /// Returns the versions of this node's cluster secret and CA.
+    pub(crate) fn versions(&self) -> (SecretVersion, CaVersion) {
+        (self.topology.cipher.history().version(), self.version())
     }
 
     /// Returns the last version after which the next phase can start without disrupting this node.
@@ -160,15 +167,57 @@ impl CaManager {
         tracing::warn!(generation, phase, source, "node CA changed");
     }
 
-    /// Returns the current CA, encrypted with the cluster secret, if it is newer than `known`.
-    pub(crate) fn export(&self, known: CaVersion) -> Option<Vec<u8>> {
-        self.encrypt(&Some(self.current()).filter(|ca| ca.version() > known)?)
+    /// Returns the current CA and cluster secret, if a node with the CA `known` may lack them.
+    /// `root` is the credential that the caller has proved.
+    pub(crate) fn export(&self, known: CaVersion, root: Credential) -> Option<NodeCaResponse> {
+        let ca = self.current();
+        let history = self.topology.cipher.history();
+        let is_rotated = history.is_rotated();
+        if ca.version() < known || ca.version() == known && !is_rotated {
+            return None;
+        }
+        let update = is_rotated.then_some(SecretUpdate { history, root });
+        let secret_update = update.map_or(Some(Vec::new()), |update| update.encrypt())?;
+        Some(NodeCaResponse {
+            record: self.encrypt(&ca)?.into(),
+            secret_update: secret_update.into(),
+        })
     }
 
-    /// Adopts what [`CaManager::export`] returned on `peer`. Returns whether it was valid and
-    /// newer.
-    pub(crate) fn import(&self, record: &[u8], peer: &str) -> bool {
-        decrypt(&self.cipher, record).is_some_and(|ca| self.adopt_successor(&ca, peer))
+    /// Adopts what [`CaManager::export`] returned on `peer`: first the secret, so that it encrypts
+    /// the CA on the drives.
+    ///
+    /// # Errors
+    ///
+    /// Returns the cause and remedy.
+    pub(crate) async fn import(&self, response: &NodeCaResponse, peer: &str) -> Result<(), String> {
+        let update = SecretUpdate::decrypt(&response.secret_update, &self.topology);
+        let cipher = update.as_ref().map_or_else(
+            || self.topology.cipher.clone(),
+            |update| StateCipher::with_history(update.history.clone()),
+        );
+        // Only a holder of this node's CA may replace its secret.
+        let current = self.current();
+        let is_trusted = |ca: &NodeCa| *ca == current || ca.is_successor_of(&current);
+        let ca = decrypt(&cipher, &response.record).filter(is_trusted).ok_or(
+            "the peer's CA does not descend from this node's; check the mounts, or replace the outdated node",
+        )?;
+        if let Some(update) = update {
+            update.store(&self.topology, AdoptionStep::Activate).await?;
+        }
+        self.adopt_successor(&ca, peer);
+        Ok(())
+    }
+
+    /// Adopts and stores the CA of a join response. Only then do new drives get the earlier cluster
+    /// secrets: a node that stops in between must join again, instead of trusting the initial CA.
+    pub(crate) async fn adopt_received(&self, ca: &NodeCa) {
+        if self.adopt_successor(ca, "join response") {
+            self.store(&mut BTreeMap::new()).await;
+        }
+        let topology = Arc::clone(&self.topology);
+        // Failures are logged, and retried in the background.
+        let _ = spawn_blocking(move || topology.persist_history()).await;
     }
 
     /// Adopts a peer's CA if it is newer than the current one and descends from it. Returns whether
@@ -183,9 +232,8 @@ impl CaManager {
 
     fn encrypt(&self, ca: &NodeCa) -> Option<Vec<u8>> {
         let plain = serde_json::to_vec(ca).ok()?;
-        self.cipher
-            .encrypt(RECORD_NAME, ca.version().0, &plain)
-            .ok()
+        let cipher = &self.topology.cipher;
+        cipher.encrypt(RECORD_NAME, ca.version().0, &plain).ok()
     }
 
     /// Applies the CA of the cluster state, and keeps a copy on every drive, including drives that

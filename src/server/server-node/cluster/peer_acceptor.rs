@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use admission::Connection;
 use cluster_state::Credential;
-use futures_util::future::BoxFuture;
+use futures_util::future::{BoxFuture, OptionFuture};
 use parking_lot::Mutex;
 use rpc::{JOIN_ALPN, JoinError, JoinKey, MismatchLogger, NODE_ALPN, Peers, RpcServer};
 use rustls::ServerConfig;
@@ -137,6 +137,11 @@ impl PeerAcceptor {
         (host, peers)
     }
 
+    /// See [`ClusterState::lacks_secret`](cluster_state::ClusterState::lacks_secret).
+    pub(crate) fn lacks_secret(&self) -> bool {
+        self.root.get().is_some_and(|root| root.lacks_secret())
+    }
+
     /// Returns the keys of the configured root credential and of the one in the cluster state.
     pub(crate) async fn root_keys(&self) -> Vec<JoinKey> {
         let mut keys = Vec::from_iter(
@@ -236,8 +241,11 @@ impl AlpnHandler for PeerAcceptor {
                 return rpc::join::reject_not_ready(stream).await;
             };
             auth_failures.delay_handshake(from, JOIN_DELAY_MAX).await;
-            let keys = match (root, unpresented) {
-                (Some(root), Some(own)) => root.accepted_at_startup(&own, bootstrapper.key()).await,
+            // A caller must not authenticate before a rotation, and collect its result afterwards.
+            let versions = ca.as_ref().map(|ca| ca.versions());
+            let is_unchanged = || ca.as_ref().map(|ca| ca.versions()) == versions;
+            let keys = match (&root, &unpresented) {
+                (Some(root), Some(own)) => root.accepted_at_startup(own, bootstrapper.key()).await,
                 (Some(root), None) => root.accepted_keys().await,
                 (None, _) => vec![bootstrapper.key().clone()],
             };
@@ -249,7 +257,12 @@ impl AlpnHandler for PeerAcceptor {
                 let message = match BootstrapRequest::decode(&message) {
                     Some(BootstrapRequest::Join(message)) => *message,
                     Some(BootstrapRequest::GetNodeCa(known)) => {
-                        return export_ca(known, ca.as_deref(), &caller, &join_log);
+                        let proved = root
+                            .as_ref()
+                            .map(|root| root.find_credential(&caller.key, unpresented.clone()));
+                        let proved = OptionFuture::from(proved).await.flatten();
+                        let proved = proved.filter(|_| is_unchanged());
+                        return export_ca(known, ca.as_deref(), proved, &caller, &join_log);
                     }
                     Some(BootstrapRequest::GetRegistry) => {
                         return responder.registry().to_json().into_bytes();
@@ -264,7 +277,7 @@ impl AlpnHandler for PeerAcceptor {
                 // A node that joined with the cluster secret may have a revoked password
                 // configured.
                 let may_release =
-                    move |_: &BootstrapDecision| may_release && (knows_root || is_new);
+                    |_: &BootstrapDecision| may_release && (knows_root || is_new) && is_unchanged();
                 let response = responder.handle_request(message, &caller, may_release, &join_log);
                 let mut response = response.await;
                 attach_ca(&mut response, ca.as_deref(), &caller, &join_log);

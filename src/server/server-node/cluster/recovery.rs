@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use cluster_state::{
     Backup, BackupError, LocalRaftState, NodeCa, PeerRaftStatus, RaftTransport, RecoveryCheckError,
-    State, query_raft_status,
+    State, StateCipher, query_raft_status,
 };
 use drive::Drive;
 use futures_util::future::{LocalBoxFuture, join_all};
@@ -159,7 +159,8 @@ pub fn restore<'a>(
             reason,
         };
         let backup = Backup::parse(&file).map_err(invalid)?;
-        let (node_config, discovery) = discover_node(config).await?;
+        let (node_config, mut discovery) = discover_node(config).await?;
+        discovery.received_history = backup.history.map(hex::encode).unwrap_or_default();
         let on_drives = discovery.deployment().ok_or(RecoverError::NoDrives)?;
         if backup.deployment != on_drives.to_string() {
             return Err(RecoverError::DeploymentMismatch {
@@ -168,8 +169,9 @@ pub fn restore<'a>(
                 on_drives,
             });
         }
-        let secret = discovery.secret().map_err(DiscoveryError::from)?;
-        let (index, state) = backup.decrypt(&secret).map_err(invalid)?;
+        let history = discovery.secret_history().map_err(DiscoveryError::from)?;
+        let cipher = StateCipher::with_history(history);
+        let (index, state) = backup.decrypt(&cipher).map_err(invalid)?;
         data_loss::discard_damage(&discovery, Some(&state), consent).await?;
         let node = StoppedNode::open(&node_config, discovery, consent).await?;
         let restored = node.restore(index, state).await;
@@ -281,7 +283,7 @@ impl StoppedNode {
 
     async fn recover(&self) -> Result<String, RecoverError> {
         let local_state =
-            LocalRaftState::read(self.topology.drives(), &self.topology.secret).await?;
+            LocalRaftState::read(self.topology.drives(), &self.topology.cipher).await?;
         let check = local_state.check_recovery(self.node_id, &self.query_peers().await);
         check.map_err(|error| match error {
             RecoveryCheckError::NewerGeneration(node) | RecoveryCheckError::PeerAhead(node) => {
@@ -313,7 +315,7 @@ impl StoppedNode {
     async fn accept_stale_drives(&self) -> Result<String, RecoverError> {
         self.check_peers_stopped().await?;
         let local_state =
-            LocalRaftState::read_accepting_stale(self.topology.drives(), &self.topology.secret)
+            LocalRaftState::read_accepting_stale(self.topology.drives(), &self.topology.cipher)
                 .await?;
         let mut state = State::clone(&local_state.state());
         if state.deployment.is_empty() {
@@ -360,13 +362,13 @@ impl StoppedNode {
     async fn restore(&self, index: u64, backup: State) -> Result<String, RecoverError> {
         self.check_peers_stopped().await?;
         let drives = self.topology.drives();
-        let secret = &self.topology.secret;
+        let cipher = &self.topology.cipher;
         let local_state = if !most_drives_rebuilding(&self.topology) {
-            LocalRaftState::read(drives, secret).await
+            LocalRaftState::read(drives, cipher).await
         } else if !self.peers.is_empty() {
             return Err(RecoverError::StaleDrives);
         } else {
-            LocalRaftState::read_accepting_stale(drives, secret).await
+            LocalRaftState::read_accepting_stale(drives, cipher).await
         };
         // A too-new replica must not be discarded like an unreadable one.
         if let Err(error @ cluster_state::Error::TooNew(_)) = local_state {
@@ -422,7 +424,9 @@ impl StoppedNode {
     ) -> String {
         let newest = self.newest_ca(backup, local_state).version();
         let generation = newest.generation();
-        if newest > backup.node_ca.version() {
+        if backup.secret.version < self.topology.cipher.history().version() {
+            "The backup predates a rotation of the cluster secret. The secret and the node CA are kept, and so is root if this node has a record of it. A holder of the old secret has the restored credentials: run `sarsen admin secret rotate` again.\n".to_owned()
+        } else if newest > backup.node_ca.version() {
             format!(
                 "The backup predates the node CA of generation {generation}, which is kept. If that rotation followed a leak, the restored credentials have leaked: rotate them and the CA again.\n"
             )
@@ -452,7 +456,7 @@ impl StoppedNode {
             Ok(local_state) => local_state,
             Err(error) => {
                 tracing::error!(%error, "discarding this node's unreadable replica of the cluster state");
-                LocalRaftState::clear(self.topology.drives(), &self.topology.secret).await?
+                LocalRaftState::clear(self.topology.drives(), &self.topology.cipher).await?
             }
         };
         let generation = local_state
@@ -515,11 +519,11 @@ mod tests {
             let stopped = open_stopped(dir.path()).await;
             let drives = stopped.topology.drives();
             drop(
-                LocalRaftState::clear(drives, &stopped.topology.secret)
+                LocalRaftState::clear(drives, &stopped.topology.cipher)
                     .await
                     .unwrap(),
             );
-            let (index, state) = backup.decrypt(&stopped.topology.secret).unwrap();
+            let (index, state) = backup.decrypt(&stopped.topology.cipher).unwrap();
             let output = stopped.restore(index, state).await.unwrap();
             assert!(
                 output.contains("Buckets created after the backup are lost"),
@@ -567,7 +571,7 @@ mod tests {
             drive.meta_write(writes).await.unwrap();
         }
         let before = drives[0].meta_scan(raft_prefix.clone()).await.unwrap();
-        let read = LocalRaftState::read(drives.clone(), &stopped.topology.secret).await;
+        let read = LocalRaftState::read(drives.clone(), &stopped.topology.cipher).await;
         assert!(read.is_err());
         let error = stopped.restore(1, backup).await.unwrap_err();
         assert!(

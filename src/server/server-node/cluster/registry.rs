@@ -209,6 +209,10 @@ impl Registry {
         self.present_nodes().filter_map(parse).collect()
     }
 
+    pub(crate) fn last_address(&self, node: u64) -> Option<String> {
+        self.nodes.get(&node).filter(|it| !it.is_empty()).cloned()
+    }
+
     pub(crate) fn set_address(&mut self, node: u64, address: &str) {
         self.nodes.insert(node, address.to_owned());
     }

@@ -9,7 +9,6 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use drive::DriveFormat;
 use parking_lot::Mutex;
 use server_host::secret::Secret;
 use tokio::task::spawn_blocking;
@@ -18,7 +17,7 @@ use types::{DeploymentId, NodeId};
 
 use crate::cluster::messages::{BootstrapDecision, JoinMessage, JoinRequest};
 use crate::drives::discovery::{
-    DriveDiscovery, NodeShare, Shortfall, opens_drives, read_node_shares, recover,
+    DriveDiscovery, NodeShare, SecretCheck, Shortfall, read_node_shares, recover,
 };
 
 /// How long a node keeps sending its shares after it has the secret. This covers a retry of each
@@ -30,7 +29,7 @@ const SHARES_PER_PEER_MAX: usize = 64;
 /// The shares of a node that lacks the cluster secret, and those that its peers have sent.
 pub(crate) struct ShareExchange {
     deployment: DeploymentId,
-    drives: Vec<DriveFormat>,
+    check: SecretCheck,
     password: Option<Secret>,
     local: Vec<NodeShare>,
     received: Mutex<BTreeMap<NodeId, Vec<NodeShare>>>,
@@ -46,7 +45,7 @@ impl ShareExchange {
         let drives = discovery.deployment_drives();
         Self {
             deployment,
-            drives: Vec::from_iter(drives.iter().map(|(_, drive)| DriveFormat::clone(drive))),
+            check: discovery.secret_check(),
             password: discovery.secret_sources.password.clone(),
             local: read_node_shares(&drives),
             received: Mutex::default(),
@@ -82,7 +81,7 @@ impl ShareExchange {
             shares.extend(exchange.received.lock().values().flatten().cloned());
             let password = exchange.password.as_ref().map(Secret::expose);
             recover(&shares, password, |secret| {
-                opens_drives(secret, &exchange.drives)
+                exchange.check.open(secret).is_ok()
             })
         });
         match recovered.await.ok()? {

@@ -209,7 +209,7 @@ fn start_cluster_node<'a>(
 
         let mut tasks = JoinSet::new();
         let node_ca = CaManager::load(&topology).await?;
-        node_ca.adopt_successor(&received_ca, "join response");
+        node_ca.adopt_received(&received_ca).await;
         let (host, peers) = connect(acceptor, &node_config, &topology, &node_ca, &mut tasks).await;
         let opened_at = exchange_log_positions(&topology, &host).await;
         let gossip = GossipSender::new(&peers);
@@ -229,7 +229,7 @@ fn start_cluster_node<'a>(
         tasks.spawn(peer_sync.run());
         tasks.spawn(abort_when_raft_stops(&cluster_state, context.control));
         tasks.spawn(Arc::clone(&node_ca).follow(Arc::clone(&cluster_state)));
-        let keys = new_root_key(config, &cluster_state, &node_ca, &topology);
+        let keys = RootKey::for_joins(Arc::clone(&cluster_state), &node_ca);
         acceptor.set_root_key(keys, configured_root(config));
         let previous_root = cluster_state.logged_state().root;
         let raft_service = Arc::new(RaftService(Arc::clone(&cluster_state)));
@@ -331,17 +331,6 @@ async fn resolve_config(
         }
     }
     local
-}
-
-fn new_root_key(
-    config: &Config,
-    cluster_state: &Arc<ClusterState>,
-    ca: &Arc<CaManager>,
-    topology: &Topology,
-) -> RootKey {
-    let configured = config.cluster_secret.as_ref();
-    let configured = configured.map(|secret| ClusterSecret::from_bytes(*secret.expose()));
-    RootKey::new(Arc::clone(cluster_state), ca, &topology.secret, configured)
 }
 
 /// Registers this node's drives and root credential, unless the cluster state is read-only. Returns
@@ -683,6 +672,9 @@ async fn load_local_decision(
             .share_exchange
             .get_or_init(|| Arc::new(exchange));
     }
+    if let Err(error @ SecretError::Outdated) = secret {
+        return Err(error.into());
+    }
     let secret = secret.inspect_err(|reason| {
         tracing::warn!(%reason, "cluster secret is not available locally; requesting it from peers");
     });
@@ -691,9 +683,10 @@ async fn load_local_decision(
 }
 
 async fn format_and_open(
-    discovery: DriveDiscovery,
+    mut discovery: DriveDiscovery,
     decision: &BootstrapDecision,
 ) -> Result<Topology, DiscoveryError> {
+    discovery.received_history.clone_from(&decision.history);
     let agreed = (
         decision.deployment(),
         ClusterSecret::from_bytes(decision.secret),
@@ -738,7 +731,7 @@ async fn start_raft(
         drives: topology.drives(),
         was_bootstrapped: node_config.registry.revision > 0
             && node_config.registry.deployment == topology.deployment.to_string(),
-        secret: topology.secret.clone(),
+        cipher: topology.cipher.clone(),
         node: node_config.node_id.as_u64(),
         nodes: topology.raft_nodes(),
         removed_nodes: node_config.registry.removed_nodes.clone(),

@@ -6,6 +6,7 @@ mod deployment_record;
 mod dry_run;
 mod error;
 mod hardware;
+mod history_file;
 mod inspect;
 mod metadata_dir;
 mod minio_drive;
@@ -13,6 +14,7 @@ mod position_file;
 mod required_keys;
 mod rollback;
 mod secret;
+mod secret_adoption;
 mod secret_copies;
 mod secret_file;
 mod secret_store;
@@ -23,7 +25,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_state::ClusterSecret;
+use cluster_state::{ClusterSecret, SecretHistory, StateCipher};
 use drive::{
     Drive, DriveFormat, Identity, Limits, LocalDrive, MetadataDir, Options, PathState,
     RebuildState, Status,
@@ -59,6 +61,7 @@ pub use deployment_record::is_new_machine;
 pub(crate) use deployment_record::recorded_registry;
 pub use error::DiscoveryError;
 pub(crate) use hardware::Hardware;
+pub(crate) use history_file::SecretCheck;
 pub use inspect::INSPECT_TIMEOUT;
 pub(crate) use inspect::{EMPTY_DIR, MOUNT_MISSING};
 pub(crate) use inspect::{drive_format, run_parallel};
@@ -68,7 +71,9 @@ pub use required_keys::MissingKey;
 pub(crate) use rollback::{accept_stale_drive, demote_rolled_back};
 pub use rollback::{log_positions, reopen_rolled_back};
 pub use secret::{SecretError, SecretLocation, find_local_secret};
-pub(crate) use secret::{SecretSources, opens_drives, read_node_shares};
+pub(crate) use secret::{SecretSources, read_node_shares};
+pub use secret_adoption::AdoptionStep;
+pub(crate) use secret_adoption::PendingSecret;
 pub use secret_copies::Shortfall;
 pub(crate) use secret_copies::{NodeShare, recover};
 pub use secret_store::maintain_secret_copies;
@@ -81,8 +86,10 @@ const OPEN_TIMEOUT: Duration = Duration::from_secs(20);
 pub struct Topology {
     /// The deployment ID.
     pub deployment: DeploymentId,
-    /// The cluster secret.
-    pub secret: ClusterSecret,
+    /// The current and the earlier cluster secrets.
+    pub cipher: StateCipher,
+    /// The secret of a running rotation. Locked while any form of the secret is written.
+    pub(crate) pending_secret: Mutex<Option<PendingSecret>>,
     /// Where this node stores the cluster secret.
     pub secret_location: SecretLocation,
     /// The state of this node's copies of the cluster secret.
@@ -221,6 +228,8 @@ pub struct DriveDiscovery {
     fs_policy: FsPolicy,
     /// Where this node looks for the cluster secret.
     pub(crate) secret_sources: SecretSources,
+    /// The earlier secrets from a peer or a backup, encrypted and in hexadecimal, or else empty.
+    pub(crate) received_history: String,
     /// The configured master keys. `None` skips the key check, for offline commands.
     pub keys: Option<KmsConfig>,
     record: DeploymentRecord,
@@ -294,6 +303,7 @@ impl ResolvedConfig {
             has_peers,
             fs_policy: config.fs_policy,
             secret_sources: SecretSources::new(config, &record),
+            received_history: String::new(),
             keys: Some(config.keys.clone()),
             record,
             dirs,
@@ -341,7 +351,22 @@ impl DriveDiscovery {
     ///
     /// Fails if the secret is missing, unreadable or not that of this deployment.
     pub fn secret(&self) -> Result<ClusterSecret, SecretError> {
-        self.secret_sources.find(&self.deployment_drives())
+        (self.secret_sources).find(&self.deployment_drives(), &self.secret_check())
+    }
+
+    /// Like [`Self::secret`], with the earlier secrets.
+    pub(crate) fn secret_history(&self) -> Result<SecretHistory, SecretError> {
+        Ok(self.secret_check().open(&self.secret()?)?)
+    }
+
+    /// Reads what is needed to check a secret against the drives. Blocks, with a timeout.
+    pub(crate) fn secret_check(&self) -> SecretCheck {
+        let directory = self.record.directory();
+        SecretCheck::read(
+            &self.deployment_drives(),
+            directory.as_deref(),
+            &self.received_history,
+        )
     }
 
     /// Returns the formatted drives that belong to [`Self::deployment`].
@@ -392,11 +417,16 @@ impl DriveDiscovery {
             None if known.is_some() => self.secret()?,
             None => (self.secret_sources.preset()?).unwrap_or(ClusterSecret::from_bytes(random()?)),
         };
-        let mut required_keys = RequiredKeys::load(&self.deployment_drives(), &secret);
+        let history = self
+            .secret_check()
+            .open(&secret)
+            .map_err(SecretError::from)?;
+        let cipher = StateCipher::with_history(history);
+        let mut required_keys = RequiredKeys::load(&self.deployment_drives(), &cipher);
         if let Some(keys) = &self.keys {
             required_keys = required_keys.check_configured(keys)?;
         }
-        let mut topology = self.empty_topology(deployment, secret, required_keys, &remote);
+        let mut topology = self.empty_topology(deployment, cipher, required_keys, &remote);
         self.format(&topology)?;
         topology.dir_policy.requires_mount = has_mounts(&self.dirs);
         self.open_into(&mut topology)?;
@@ -413,6 +443,9 @@ impl DriveDiscovery {
         if topology.fresh {
             // The next start must keep these numbers, even if its arguments differ.
             topology.store_registry(topology.registry());
+        } else {
+            // The drives must require the secret before it encrypts a record on them.
+            topology.persist_history();
         }
         // From now on an empty drive is a replacement.
         topology.options.initial_state = RebuildState::Rebuilding;
@@ -442,11 +475,12 @@ impl DriveDiscovery {
     fn empty_topology(
         &self,
         deployment: DeploymentId,
-        secret: ClusterSecret,
+        cipher: StateCipher,
         required_keys: RequiredKeys,
         remote: &impl Fn(NodeId, Identity) -> Arc<dyn Drive>,
     ) -> Topology {
         let fresh = self.deployment().is_none();
+        let history = cipher.history();
         let options = Options {
             limits: self.limits.clone(),
             // Only a single node can be sure that the deployment is new. In a cluster, the cluster
@@ -459,7 +493,7 @@ impl DriveDiscovery {
             metadata_dir: self.metadata_dir.clone(),
             has_parity: Arc::new(self.has_parity().into()),
             failpoints: drive::Failpoints::from_env(),
-            ..Options::new(secret.drive_secret())
+            ..Options::new(history.first().drive_secret())
         };
         let traces = Broadcaster::new();
         let drives = (0..).zip(self.endpoints.clone()).map(|(number, endpoint)| {
@@ -475,10 +509,11 @@ impl DriveDiscovery {
         registry.deployment = deployment.to_string();
         let responsive = self.dirs.iter().filter(|dir| dir.rejection.is_none());
         let responsive = Vec::from_iter(responsive.map(|dir| dir.path.clone()));
-        let secret_location = self.secret_sources.persist(&secret, &responsive);
+        let secret_location = self.secret_sources.persist(&history.current(), &responsive);
         Topology {
             deployment,
-            secret,
+            cipher,
+            pending_secret: Mutex::default(),
             secret_location,
             row_cache: RowCache::default(),
             secret_store: SecretStore::new(!self.secret_sources.has_state_dir),

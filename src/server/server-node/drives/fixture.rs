@@ -139,7 +139,7 @@ impl TestNode {
         })
         .await;
         let topology = topology.unwrap().unwrap();
-        let config = ClusterStateConfig::single_node(topology.drives(), topology.secret.clone(), 1);
+        let config = ClusterStateConfig::single_node(topology.drives(), topology.cipher.clone(), 1);
         let cluster_state = ClusterState::open(config).await.unwrap();
         cluster_state
             .wait_ready(Duration::from_secs(10))

@@ -100,7 +100,7 @@ pub(crate) fn init_single_node<'a>(
             position_store: topology.position_store(),
             ..ClusterStateConfig::single_node(
                 topology.drives(),
-                topology.secret.clone(),
+                topology.cipher.clone(),
                 SINGLE_NODE_ID,
             )
         };

@@ -76,6 +76,12 @@ fn write_section(page: &mut Page, section: Section, metrics: &Metrics, snapshot:
             advisor(page, snapshot);
             kms_health(page, &snapshot.keys);
             node_ca(page, snapshot.node_ca);
+            let help = "Rotations of the cluster secret that this node has applied.";
+            page.gauge(
+                "sarsen_cluster_secret_generation",
+                help,
+                snapshot.secret_generation,
+            );
             node_activity(page, metrics, snapshot);
         }
         Section::Node => {

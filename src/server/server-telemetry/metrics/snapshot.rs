@@ -110,6 +110,8 @@ pub struct MetricsSnapshot {
     pub setup_failed: bool,
     /// The version of the node CA in use.
     pub node_ca: cluster_state::CaVersion,
+    /// The rotations of the cluster secret that this node has applied.
+    pub secret_generation: u64,
     /// Whether offline drives keep this node from storing the cluster state.
     pub state_degraded: bool,
     /// The faults that this node detects in itself.

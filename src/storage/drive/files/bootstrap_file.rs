@@ -36,6 +36,8 @@ pub enum BootstrapFile {
     SecretShare,
     /// This drive's shares of the copies of the cluster secret, which is needed to open the drives.
     SecretCopies,
+    /// The earlier cluster secrets, encrypted with the current one.
+    SecretHistory,
     /// The master keys that objects need.
     MasterKeys,
     /// Marks a drive that is not a mount point although others on the node are.
@@ -43,11 +45,12 @@ pub enum BootstrapFile {
 }
 
 impl BootstrapFile {
-    const ALL: [Self; 6] = [
+    const ALL: [Self; 7] = [
         Self::AcceptorState,
         Self::Registry,
         Self::SecretShare,
         Self::SecretCopies,
+        Self::SecretHistory,
         Self::MasterKeys,
         Self::Mounts,
     ];
@@ -59,6 +62,7 @@ impl BootstrapFile {
             Self::Registry => ("sarsen.registry", "sarsen.registry.new"),
             Self::SecretShare => ("sarsen.share", "sarsen.share.new"),
             Self::SecretCopies => ("sarsen.secret", "sarsen.secret.new"),
+            Self::SecretHistory => ("sarsen.history", "sarsen.history.new"),
             Self::MasterKeys => ("sarsen.keys", "sarsen.keys.new"),
             Self::Mounts => ("sarsen.mounts", "sarsen.mounts.new"),
         }

@@ -137,7 +137,8 @@ impl LayoutCommand {
     }
 
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
-        let client = session.client(&session.parse_remote(&self.scope().alias)?.alias)?;
+        let alias = session.parse_remote(&self.scope().alias)?.alias;
+        let client = session.client(&alias)?;
         let output = session.output;
         let post = |path| AdminRequest::new(&client, Method::POST, path);
         match self {
@@ -199,6 +200,7 @@ impl LayoutCommand {
                                    few shards on other drives are lost: see `admin damage list`.";
                     Output::print_warning(&session.program, warning);
                 }
+                super::secret::warn_of_departed_nodes(session, &alias, &client).await;
                 output.print(
                     json!(removal),
                     format!("Removed {}.", removal.targets.join(" ")),

@@ -16,16 +16,15 @@ use crate::session::Session;
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long `rotate` waits for the rotation, which continues without the client.
 const ROTATION_TIMEOUT: Duration = Duration::from_secs(120);
-const ROOT_FIRST_WARNING: &str = "anyone with the current root password can obtain the new CA. \
-    After a leak, or the loss of a drive, node or backup, run `admin root rotate` first, then \
-    rotate the CA again";
+const LEAK_WARNING: &str = "anyone with the current root password can obtain the new CA. \
+    After a leak, or the removal of a node, run `admin secret rotate` instead";
 
 /// Operations on the node CA.
 #[derive(Subcommand)]
 pub(crate) enum NodeCaCommand {
     /// Replace the CA with a random one, so that the cluster secret no longer admits a node.
     ///
-    /// After a leak, or the loss of a drive, node or backup, rotate the root password first.
+    /// After a leak, or the removal of a node, use `admin secret rotate` instead.
     Rotate {
         /// Server alias with the root credentials.
         alias: String,
@@ -71,7 +70,7 @@ async fn rotate(
             .query("revokeSessions", &revoke_sessions.to_string())
             .read_document()
             .await?;
-    Output::print_warning(&session.program, ROOT_FIRST_WARNING);
+    Output::print_warning(&session.program, LEAK_WARNING);
     let generation = status.ca.generation;
     let started = Instant::now();
     let is_complete = |ca: &CaState| ca.generation >= generation && ca.phase == "complete";

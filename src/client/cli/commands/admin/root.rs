@@ -6,7 +6,7 @@ use admin_types::access_keys::ServiceAccountList;
 use admin_types::iam::RotateRootRequest;
 use clap::Subcommand;
 use http::Method;
-use s3_client::{AdminRequest, ApiRequest};
+use s3_client::{AdminRequest, ApiRequest, S3Client};
 use serde_json::json;
 
 use crate::commands::admin::users::generate_secret;
@@ -33,22 +33,45 @@ pub(crate) enum RootCommand {
 impl RootCommand {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
         let Self::Rotate { alias, secret_key } = self;
-        let chosen = match secret_key.as_deref() {
-            Some("-") => Some(input::read_secret("Secret key: ")?),
-            _ => secret_key,
+        let chosen = read_new_secret_key(secret_key)?;
+        let is_generated = chosen.is_none();
+        let name = &session.parse_remote(&alias)?.alias;
+        let send = async |client: &S3Client, secret_key: &str| {
+            let document = RotateRootRequest {
+                access_key: None,
+                secret_key: secret_key.to_owned(),
+            };
+            let request = AdminRequest::new(client, Method::PUT, "rotate-root");
+            request.encrypted_json(&document)?.send().await
         };
-        if chosen.as_deref() == Some("") {
-            return Err(Error::Usage("the new secret key is empty".to_owned()));
-        }
-        rotate(session, &session.parse_remote(&alias)?.alias, chosen).await
+        let (new, _) = change_root(session, name, chosen, send).await?;
+        print_rotation(session, name, &new, is_generated).await
     }
 }
 
-/// Rotates the root secret key.
+/// Resolves the value of `--secret-key`.
+pub(super) fn read_new_secret_key(argument: Option<String>) -> Result<Option<String>, Error> {
+    let chosen = match argument.as_deref() {
+        Some("-") => Some(input::read_secret("Secret key: ")?),
+        _ => argument,
+    };
+    if chosen.as_deref() == Some("") {
+        return Err(Error::Usage("the new secret key is empty".to_owned()));
+    }
+    Ok(chosen)
+}
+
+/// Changes the root secret key with the request that `send` makes. Returns the updated alias, and
+/// the response unless it was lost.
 ///
 /// The new key is saved in the configuration before it is sent, so that a lost response cannot lock
 /// the operator out. While the outcome is unknown, retries reuse that key.
-async fn rotate(session: &Session, name: &str, chosen: Option<String>) -> Result<(), Error> {
+pub(super) async fn change_root<T>(
+    session: &Session,
+    name: &str,
+    chosen: Option<String>,
+    send: impl AsyncFnOnce(&S3Client, &str) -> Result<T, s3_client::Error>,
+) -> Result<(Alias, Option<T>), Error> {
     let mut config = Config::read(session.config.directory().to_owned(), &BTreeMap::new())?;
     let mut old = session.config.alias(name).unwrap_or_default();
     if config.alias(name).as_ref() != Some(&old) {
@@ -79,20 +102,23 @@ async fn rotate(session: &Session, name: &str, chosen: Option<String>) -> Result
     };
     save(&old)?;
     let new = old.with_next_secret().unwrap_or_default();
-    let result = send_rotation(session, name, &old, &new).await;
-    let rejection = result.map_err(|error| {
+    let result = match send(&session.new_client(name, &old)?, &new.secret_key).await {
+        Ok(response) => Ok(Ok(Some(response))),
+        // An unchanged key is valid whatever has become of the request.
+        Err(error) if new.secret_key == old.secret_key => Ok(Err(error.into())),
+        Err(error) => classify_failure(session, name, &new, error).await,
+    };
+    let outcome = result.map_err(|error| {
         Error::Usage(format!(
             "{error}. The outcome of the rotation is unknown; both secret keys are saved, so run \
              the command again"
         ))
     })?;
-    if let Some(error) = rejection {
+    if outcome.is_err() {
         old.next_secret_key.clear();
-        save(&old)?;
-        return Err(error);
     }
-    save(&new)?;
-    print_rotation(session, name, &new, chosen.is_none()).await
+    save(if outcome.is_ok() { &new } else { &old })?;
+    Ok((new, outcome?))
 }
 
 /// Prints the result of a rotation, with the secret key if it was generated.
@@ -145,33 +171,23 @@ async fn list_access_keys(
     Ok(keys.collect())
 }
 
-/// Requests the change from `old` to `new`.
+/// Determines the outcome of a request for the credentials `new` that failed with `error`.
 ///
-/// Returns `Ok(None)` on success, `Ok(Some(_))` if it was definitely rejected, and `Err` if the
-/// outcome is unknown.
-async fn send_rotation(
+/// Returns `Ok(Ok(None))` if it took effect, `Ok(Err(_))` if it was definitely rejected, and `Err`
+/// if the outcome is unknown.
+async fn classify_failure<T>(
     session: &Session,
     name: &str,
-    old: &Alias,
     new: &Alias,
-) -> Result<Option<Error>, Error> {
-    let client = session.new_client(name, old)?;
-    let document = RotateRootRequest {
-        access_key: None,
-        secret_key: new.secret_key.clone(),
-    };
-    let rotate =
-        AdminRequest::new(&client, Method::PUT, "rotate-root").encrypted_json(&document)?;
-    let Err(error) = rotate.send().await else {
-        return Ok(None);
-    };
+    error: s3_client::Error,
+) -> Result<Result<Option<T>, Error>, Error> {
     // If the first response was lost, the retry is rejected even though the rotation succeeded.
     if credentials_valid(session, name, new).await? {
-        Ok(None)
+        Ok(Ok(None))
     } else if error.is_retryable() {
         Err(error.into())
     } else {
-        Ok(Some(error.into()))
+        Ok(Err(error.into()))
     }
 }
 

@@ -51,7 +51,8 @@ pub fn maintain_bootstrap_files(
             if current != last {
                 let task_topology = Arc::clone(&topology);
                 let done = spawn_blocking(move || {
-                    task_topology.persist_required_keys(&state.keys, &in_use)
+                    task_topology.persist_history()
+                        & task_topology.persist_required_keys(&state.keys, &in_use)
                 });
                 is_done = done.await.unwrap_or(false);
                 last = current;

@@ -1,5 +1,7 @@
 //! The checks of `server --check`, which must not open the drives: a server may be using them.
 
+use cluster_state::StateCipher;
+
 use crate::drives::discovery::required_keys::RequiredKeys;
 use crate::drives::discovery::{DiscoveryError, DriveDiscovery, SecretError};
 
@@ -14,15 +16,16 @@ impl DriveDiscovery {
             return Ok(self.secret_sources.preset().map(drop)?);
         };
         self.match_directories(deployment)?;
-        let secret = match self.secret() {
+        let history = match self.secret_history() {
             // A cluster node requests a missing secret from its peers.
             Err(SecretError::Unavailable { .. }) if self.has_peers => {
                 return Ok(());
             }
-            secret => secret?,
+            history => history?,
         };
         if let Some(keys) = &self.keys {
-            RequiredKeys::load(&self.deployment_drives(), &secret).check_configured(keys)?;
+            let cipher = StateCipher::with_history(history);
+            RequiredKeys::load(&self.deployment_drives(), &cipher).check_configured(keys)?;
         }
         Ok(())
     }

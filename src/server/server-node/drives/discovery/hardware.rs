@@ -61,6 +61,11 @@ impl Topology {
         self.newest().nodes.get(&node).cloned()
     }
 
+    /// Returns the last known `host:port` of a node, which may have been removed.
+    pub fn last_address(&self, node: NodeId) -> Option<String> {
+        self.registry().last_address(node.as_u64())
+    }
+
     /// Returns the `host:port` of each node.
     pub fn addresses(&self) -> BTreeMap<NodeId, String> {
         self.newest()
@@ -127,7 +132,7 @@ impl Topology {
 
     /// Reads from the local drives which of them are [`Self::state_drives`].
     pub(crate) async fn load_state_drives(&self) {
-        let members = MirrorMembers::read(&self.drives(), &self.secret).await;
+        let members = MirrorMembers::read(&self.drives(), &self.cipher).await;
         for handle in self.local_handles() {
             handle.set_stores_state(members.contains(&handle.identity()));
         }

@@ -11,9 +11,7 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use cluster_state::{
-    ClusterSecret, KeyVersions, MasterKeyState, RewrapJob, RewrapJobState, StateCipher,
-};
+use cluster_state::{KeyVersions, MasterKeyState, RewrapJob, RewrapJobState, StateCipher};
 use drive::{BootstrapFile, DriveFormat};
 use kms::{StaticKeys, UsedMasterKeys, newest_key_path};
 use parking_lot::Mutex;
@@ -21,6 +19,7 @@ use server_config::KmsConfig;
 
 use crate::drives::discovery::Topology;
 use crate::drives::discovery::bootstrap_files::{map_drives, write};
+use crate::drives::discovery::history_file::needs_unknown_secret;
 
 const RECORD_NAME: &[u8] = b"sarsen.keys";
 
@@ -50,8 +49,8 @@ pub(crate) struct RequiredKeys {
 
 impl RequiredKeys {
     /// Reads and merges the files of `drives`, skipping damaged ones.
-    pub(super) fn load(drives: &[(&Path, &DriveFormat)], secret: &ClusterSecret) -> Self {
-        let cipher = StateCipher::new(secret);
+    pub(super) fn load(drives: &[(&Path, &DriveFormat)], cipher: &StateCipher) -> Self {
+        let cipher = cipher.clone();
         let files = map_drives(drives, move |path, _| Self::read(path, &cipher));
         let mut required = Self::default();
         for file in files.into_iter().flatten() {
@@ -96,6 +95,9 @@ impl RequiredKeys {
         record: &[u8],
         found: &Mutex<KeyVersions>,
     ) -> bool {
+        if needs_unknown_secret(path, &cipher.history()) {
+            return false;
+        }
         let Ok(stored) = Self::read(path, cipher) else {
             return false;
         };
@@ -187,7 +189,7 @@ impl Topology {
     ) -> bool {
         let mut required = self.required_keys.lock();
         required.update(keys, used);
-        let cipher = StateCipher::new(&self.secret);
+        let cipher = self.cipher.clone();
         loop {
             let text = serde_json::to_vec(&(&required.used, &required.versions));
             let text = text.expect("strings and numbers always serialize");
@@ -261,7 +263,7 @@ mod tests {
     async fn keeps_key_version_from_file_unreadable_at_startup() {
         let dir = tempfile::tempdir().unwrap();
         let node = TestNode::start(dir.path()).await;
-        let cipher = StateCipher::new(&node.topology.secret);
+        let cipher = node.topology.cipher.clone();
         let version = serde_json::json!({ "name": "key", "entry": 1, "material": vec![7; 32] });
         let text = serde_json::json!([{}, { "5": version }]).to_string();
         let file = dir.path().join("0/sarsen.keys");

@@ -13,6 +13,7 @@ use crate::drives::discovery::bootstrap_files::map_drives;
 use crate::drives::discovery::deployment_record::{
     DeploymentRecord, absolute_paths, find_directory, find_former_directories, resolve,
 };
+use crate::drives::discovery::history_file::{Refusal, SecretCheck};
 use crate::drives::discovery::secret_copies::{self, NodeShare, Shortfall};
 use crate::drives::discovery::secret_file::{self, FILE_NAME};
 use crate::drives::discovery::shares;
@@ -35,9 +36,15 @@ pub enum SecretError {
     /// The configured secret belongs to another deployment.
     #[error(
         "the cluster secret in SARSEN_CLUSTER_SECRET does not decrypt the drives: it belongs to \
-         another deployment"
+         another deployment, or to a rotation that this node has missed"
     )]
     Mismatch,
+    /// The drives need a newer secret than the configured one, or the one that a peer has sent.
+    #[error(
+        "the cluster secret of these drives was replaced by a rotation: set SARSEN_CLUSTER_SECRET to \
+         the new one, or start a node that has it"
+    )]
+    Outdated,
     /// The file that should supply the secret of a new deployment cannot be read.
     #[error("{}: {source}", path.display())]
     StateDirectory {
@@ -74,12 +81,13 @@ impl fmt::Display for SecretLocation {
     }
 }
 
-/// Returns whether `secret` is that of `drives`, which belong to one deployment.
-pub(crate) fn opens_drives(secret: &ClusterSecret, drives: &[DriveFormat]) -> bool {
-    let drive_secret = secret.drive_secret();
-    drives
-        .iter()
-        .any(|drive| drive.is_encrypted_with(&drive_secret))
+impl From<Refusal> for SecretError {
+    fn from(refusal: Refusal) -> Self {
+        match refusal {
+            Refusal::Unknown => Self::Mismatch,
+            Refusal::Outdated => Self::Outdated,
+        }
+    }
 }
 
 /// The places in which a starting node looks for the cluster secret.
@@ -135,12 +143,11 @@ impl SecretSources {
     pub(super) fn find(
         &self,
         drives: &[(&Path, &DriveFormat)],
+        check: &SecretCheck,
     ) -> Result<ClusterSecret, SecretError> {
-        let formats = Vec::from_iter(drives.iter().map(|(_, drive)| DriveFormat::clone(drive)));
-        let is_valid = |secret: &ClusterSecret| opens_drives(secret, &formats);
-        if self.configured.is_some() {
-            let configured = self.configured.clone();
-            return configured.filter(is_valid).ok_or(SecretError::Mismatch);
+        let is_valid = |secret: &ClusterSecret| check.open(secret).is_ok();
+        if let Some(configured) = &self.configured {
+            return Ok(check.open(configured)?.current());
         }
         let find_in = |directory: &PathBuf| {
             let secrets = secret_file::read_all(directory);
@@ -162,7 +169,7 @@ impl SecretSources {
         } else {
             secret_copies::recover(&secret_copies::combine_drives(&shares), password, is_valid)
         };
-        let file = self.describe_file();
+        let file = self.describe_file(check);
         let secret = recovered.map_err(|shortfall| SecretError::Unavailable { file, shortfall })?;
         tracing::info!("reconstructed the cluster secret from the drives");
         Ok(secret)
@@ -178,12 +185,15 @@ impl SecretSources {
         find_former_directories(home, drive.identity.deployment, &paths)
     }
 
-    fn describe_file(&self) -> String {
+    fn describe_file(&self, check: &SecretCheck) -> String {
         let Some(path) = self.file() else {
             return "a state directory".to_owned();
         };
         let state = match secret_file::read(&path) {
             Ok(None) => String::new(),
+            Ok(Some(secret)) if check.open(&secret) == Err(Refusal::Outdated) => {
+                " (the secret in that file was replaced by a rotation)".to_owned()
+            }
             Ok(Some(_)) => " (that file does not decrypt the drives)".to_owned(),
             Err(error) => format!(" ({error})"),
         };

@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
-use cluster_state::{ClusterSecret, ClusterState, State};
+use cluster_state::{ClusterSecret, ClusterState};
 use drive::{BootstrapFile, Drive, FormatLevel};
 use futures_util::future::BoxFuture;
 use membership::Membership;
@@ -77,11 +77,6 @@ pub(crate) struct Stored {
     pub(crate) is_confirmed: bool,
 }
 
-/// Returns the secret that a node should store.
-fn current_secret(topology: &Topology, _state: &State) -> ClusterSecret {
-    topology.secret.clone()
-}
-
 /// Stores the secret under the root password in the cluster state.
 pub(crate) fn update_secret_copies<'a>(
     topology: &'a Arc<Topology>,
@@ -90,11 +85,14 @@ pub(crate) fn update_secret_copies<'a>(
     Box::pin(async move {
         // Callers take turns, so that an older state never follows a newer one.
         let _turn = topology.secret_store.turn.lock().await;
+        let is_ahead = topology.cipher.history().version() > cluster_state.view().secret.version;
+        let is_current = is_ahead && cluster_state.barrier().await.is_ok();
         let (topology, state) = (Arc::clone(topology), cluster_state.view());
         let stored = spawn_blocking(move || {
-            let secret = current_secret(&topology, &state);
-            let password = &state.root.as_ref()?.secret_key;
-            Some(topology.store_secret(&secret, password, state.format_level))
+            let pending = topology.pending_secret.lock();
+            let (secret, password) =
+                topology.secret_to_store(pending.as_ref(), &state, is_current)?;
+            Some(topology.store_secret(&secret, &password, state.format_level))
         });
         // A panic leaves a complete copy in place.
         stored.await.ok().flatten().unwrap_or_default()
@@ -114,11 +112,14 @@ pub fn maintain_secret_copies(
         loop {
             let state = cluster_state.view();
             let (root, level) = (state.root.clone(), state.format_level);
-            let secret = current_secret(&topology, &state);
+            // The lock is held while drives are written. This value only detects changes.
+            let pending = topology.pending_secret.try_lock();
+            let wanted = pending.and_then(|it| topology.secret_to_store(it.as_ref(), &state, true));
             drop(state);
-            let password = root.as_ref().map_or("", |root| &root.secret_key);
+            let (secret, password) =
+                wanted.unwrap_or_else(|| (topology.cipher.history().current(), String::new()));
             let placement = topology.placement(&topology.share_holders());
-            let generation = generation(&secret, topology.deployment, password, placement);
+            let generation = generation(&secret, topology.deployment, &password, placement);
             let has_peers = topology.peers_have(&generation, placement);
             let drives = Vec::from_iter(topology.local_handles().map(|handle| {
                 let is_open = handle.local().is_some();
@@ -202,7 +203,8 @@ impl Topology {
         let placement = self.placement(&holders);
         let mut splits = placement.splits();
         splits.retain(|split| !split.is_encrypted);
-        let plan = Plan::new(&self.secret, self.deployment, "", placement, &splits);
+        let secret = self.cipher.history().current();
+        let plan = Plan::new(&secret, self.deployment, "", placement, &splits);
         let file = encode_file(self.deployment, &plan.missing(index, &[]));
         (!file.is_empty()).then_some(file)
     }
@@ -232,7 +234,10 @@ impl Topology {
         let complete = survey.complete.load(Ordering::Relaxed);
         let is_durable = has_file && splits.iter().all(|it| complete >= usize::from(it.drives));
         let generation = generation(secret, self.deployment, password, placement);
-        let is_confirmed = is_configured || is_durable && self.peers_have(&generation, placement);
+        // A secret that is only prepared must not displace the one in use.
+        let is_in_use = self.cipher.history().current().bytes() == secret.bytes();
+        let is_confirmed =
+            is_configured || is_durable && is_in_use && self.peers_have(&generation, placement);
         *store.generation.lock() = is_durable.then_some(generation).unwrap_or_default();
 
         let mut has_plain = survey.has_plain.load(Ordering::Relaxed);

@@ -60,7 +60,12 @@ impl Topology {
         let index = holders
             .iter()
             .position(|holder| Arc::ptr_eq(holder, handle))?;
-        Some(self.secret.share(index, threshold(holders.len())))
+        Some(
+            self.cipher
+                .history()
+                .first()
+                .share(index, threshold(holders.len())),
+        )
     }
 
     /// Overwrites and removes the shares on the open drives. Returns whether that succeeded.

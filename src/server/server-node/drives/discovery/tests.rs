@@ -191,7 +191,11 @@ fn old_copies_stay_until_peers_confirm_the_new_ones() {
     topology.secret_location = SecretLocation::File(dir.path().join("cluster-secret"));
     assert!(topology.distribute_level_9_shares(&topology.share_holders()));
     for password in ["first", "second"] {
-        let stored = topology.store_secret(&topology.secret, password, drive::FormatLevel::V10);
+        let stored = topology.store_secret(
+            &topology.cipher.history().current(),
+            password,
+            drive::FormatLevel::V10,
+        );
         assert_eq!((stored.is_written, stored.is_confirmed), (true, false));
     }
     assert_eq!(recoverable(dir.path(), &[1, 2]), (true, true));

@@ -275,7 +275,8 @@ async fn report_higher_position(fixture: &mut Fixture, index: u8) -> u64 {
     drives[3] = Arc::new(DriveHandle::new_remote(endpoint, remote));
     fixture.monitor.topology = Arc::new(Topology {
         deployment: topology.deployment,
-        secret: topology.secret.clone(),
+        cipher: topology.cipher.clone(),
+        pending_secret: Default::default(),
         secret_location: topology.secret_location.clone(),
         row_cache: Default::default(),
         secret_store: <_>::default(),

@@ -7,9 +7,12 @@ import { Async, Button, Checkbox, Facts, Notice, Status, openDialog, useQuery } 
 import { ChangePasswordDialog } from "../account/password";
 import { Panel, capitalize } from "../common/layout";
 import { PasswordDialog } from "../common/secrets";
+import { RotateSecretDialog, SecretFacts } from "./cluster-secret";
 
 export function Security() {
   const ca = useQuery(() => admin("GET", "node-ca/status"), [], { refreshMs: 3000 });
+  const secret = useQuery(() => admin("GET", "secret/status"), [], { refreshMs: 3000 });
+  const isConfigured = secret.data?.nodes.some((node) => node.isConfigured) ?? false;
   return (
     <>
       <Panel
@@ -17,6 +20,17 @@ export function Security() {
         description="Changes on all nodes without a restart, and ends root's sessions."
       >
         <RootButton label="Change root password" dialog={<ChangePasswordDialog />} />
+      </Panel>
+      <Panel
+        title="Cluster secret"
+        hidden={!may("admin:ServerInfo")}
+        description="Encrypts credentials and backups. Rotate it after a leak, or after a node has left your control."
+      >
+        <Async query={secret}>{(status) => <SecretFacts status={status} />}</Async>
+        <RootButton
+          label="Rotate cluster secret"
+          dialog={<RotateSecretDialog isConfigured={isConfigured} />}
+        />
       </Panel>
       <Panel
         title="Node CA"
@@ -72,7 +86,7 @@ function RotateCaDialog() {
         admin("POST", "node-ca/rotate", { headers, query: { revokeSessions: String(revoke) } })
       }
     >
-      <Notice tone="warning" title="After a leak, change the root password first">
+      <Notice tone="warning" title="After a leak, rotate the cluster secret instead">
         The root password yields the new CA. Backup jobs and the nodes' environment files must have
         the current one.
       </Notice>

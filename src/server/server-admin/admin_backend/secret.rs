@@ -1,0 +1,270 @@
+//! Rotation of the cluster secret, and of the credentials that a holder of the old one has.
+//!
+//! All online nodes first store the new secret. One Raft entry, which that secret encrypts, then
+//! replaces the credentials and starts a rotation of the node CA.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use admin_api::response::{AdminResponse, json_response};
+use admin_api::{AdminContext, check_credential};
+use admin_types::secret::{
+    DepartedNode, NodeSecret, RemainingAccessKey, RemainingCredentials, RotateSecretRequest,
+    SecretPhase, SecretStatus,
+};
+use cluster_state::{
+    CaPhase, ClusterSecret, Command, CommandError, Credential, Departure, FormatLevel, KeyMaterial,
+    SecretHistory, SecretRotation, SecretVersion, State,
+};
+use futures_util::future::join_all;
+use proto::admin as pb;
+use s3_types::{ErrorCode, S3Error};
+use server_config::SecretBytes;
+use server_node::secret_update::{AdoptionStep, SecretUpdate, secret_report};
+use types::NodeId;
+
+use super::ClusterAdmin;
+
+/// Time limit for a node to store a secret, which includes hashing the root password.
+const STORE_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// The report of each online node, or the reason why there is none.
+type Reports = BTreeMap<NodeId, Result<pb::SecretReport, String>>;
+
+/// Stores a new secret on all online nodes, and commits the new credentials.
+pub(super) async fn rotate(
+    admin: &ClusterAdmin,
+    ctx: &AdminContext,
+) -> Result<AdminResponse, S3Error> {
+    let request: RotateSecretRequest = ctx.decrypt_json_body().await?;
+    let state = &ctx.state;
+    if state.format_level < FormatLevel::V10 {
+        let cause = CommandError::FormatLevelTooLow.to_string();
+        return Err(S3Error::invalid_request(cause));
+    }
+    let replaces = state.root.clone().ok_or(ErrorCode::AccessDenied)?;
+    let root = Credential {
+        access_key: replaces.access_key.clone(),
+        secret_key: request.secret_key,
+    };
+    check_credential(&root)?;
+    if state.knows_root_secret_key(&root.secret_key) {
+        return Err(S3Error::invalid_request(
+            "This root password was used before, so a holder of the old cluster secret has it. Choose a new one.",
+        ));
+    }
+    let reports = collect_reports(admin).await;
+    let history = next_history(admin, state, &reports, request.cluster_secret.as_deref())?;
+    let random = || KeyMaterial::generate().map_err(|_| ErrorCode::InternalError);
+    let command = Command::RotateSecret(Box::new(SecretRotation {
+        version: history.version(),
+        root: root.clone(),
+        replaces,
+        ca_seed: random()?,
+        key_seed: random()?,
+        default_key: server_node::keyring::BUILT_IN_KEY.to_owned(),
+    }));
+    check_applies(admin, &command).await?;
+    let mut peers = Vec::from_iter(reports.into_keys());
+    peers.retain(|node| *node != admin.node.topology.node_id);
+    let update = SecretUpdate { history, root };
+    for step in [AdoptionStep::Prepare, AdoptionStep::Activate] {
+        distribute(admin, &peers, &update, step).await?;
+    }
+    ctx.propose(command).await?;
+    json_response(&list_remaining(&admin.node.cluster_state.view()))
+}
+
+fn aborted(message: impl Into<String>) -> S3Error {
+    S3Error::new(ErrorCode::OperationAborted, message.into())
+}
+
+/// Returns this node's history with the `supplied` or a random secret as the current one.
+fn next_history(
+    admin: &ClusterAdmin,
+    state: &State,
+    reports: &Reports,
+    supplied: Option<&str>,
+) -> Result<SecretHistory, S3Error> {
+    let mut newest = SecretVersion::default();
+    for (node, report) in reports {
+        let address = admin.address(*node);
+        let report = report.as_ref().map_err(|error| {
+            aborted(format!(
+                "Node {address} does not respond: {error}. Try again, or stop it first."
+            ))
+        })?;
+        if report.is_configured && supplied.is_none() {
+            return Err(S3Error::invalid_request(format!(
+                "Node {address} takes the cluster secret from SARSEN_CLUSTER_SECRET, which the server cannot change. Generate a new secret, and pass it with --cluster-secret-file."
+            )));
+        }
+        newest = newest.max(SecretVersion(report.version));
+    }
+    let secret = match supplied {
+        Some(text) => SecretBytes::parse(text)
+            .map(|secret| ClusterSecret::from_bytes(*secret.expose()))
+            .ok_or_else(|| {
+                S3Error::invalid_request(
+                    "The new cluster secret must be 32 bytes, as 64 hexadecimal digits or Base64.",
+                )
+            })?,
+        None => ClusterSecret::generate().map_err(|_| ErrorCode::InternalError)?,
+    };
+    let history = admin.node.topology.cipher.history();
+    // The secret of an interrupted rotation has protected nothing yet, and may be supplied again.
+    let first_use = history.version_of(&secret);
+    if first_use.is_some_and(|version| version <= state.secret.version) {
+        return Err(S3Error::invalid_request(
+            "This cluster secret was used before. Generate a new one.",
+        ));
+    }
+    Ok(history.rotated_to(&secret, admin.node.cluster_state.now(), newest))
+}
+
+/// Fails if the command would be refused, before any node replaces its secret.
+async fn check_applies(admin: &ClusterAdmin, command: &Command) -> Result<(), S3Error> {
+    let cluster_state = &admin.node.cluster_state;
+    if cluster_state.barrier().await.is_err() || cluster_state.is_read_only() {
+        return Err(aborted(
+            "The cluster state cannot be changed. Bring a majority of the nodes back with their drives.",
+        ));
+    }
+    let mut trial = State::clone(&cluster_state.view());
+    if trial.node_ca.version().phase() != CaPhase::Complete {
+        return Err(aborted(
+            "A rotation is running. Wait until `sarsen admin node-ca status` reports the phase `complete`.",
+        ));
+    }
+    let applied = trial.apply(0, command);
+    applied.map_err(|error| aborted(format!("The rotation was refused: {error}.")))
+}
+
+/// Has this node and `peers` take one step towards the new secret.
+async fn distribute(
+    admin: &ClusterAdmin,
+    peers: &[NodeId],
+    update: &SecretUpdate,
+    step: AdoptionStep,
+) -> Result<(), S3Error> {
+    let node = &admin.node;
+    let request = &pb::StoreSecretRequest {
+        update: update.encrypt().ok_or(ErrorCode::InternalError)?.into(),
+        activate: step == AdoptionStep::Activate,
+    };
+    let mut calls = Vec::new();
+    if let Some(client) = &node.admin_client {
+        for &peer in peers {
+            let call = client.call_with_timeout(peer, request.clone(), STORE_TIMEOUT);
+            calls.push(async move { (peer, call.await.map(drop)) });
+        }
+    }
+    let (local, mut results) = tokio::join!(update.store(&node.topology, step), join_all(calls));
+    results.push((node.topology.node_id, local));
+    let describe = |(node, result): (NodeId, Result<(), String>)| {
+        Some(format!("{}: {}", admin.address(node), result.err()?))
+    };
+    let failures = Vec::from_iter(results.into_iter().filter_map(describe));
+    if failures.is_empty() {
+        return Ok(());
+    }
+    let effect = match step {
+        AdoptionStep::Prepare => "No credential has changed",
+        AdoptionStep::Activate => "The other nodes need that secret, but no credential has changed",
+    };
+    Err(aborted(format!(
+        "Not all nodes could store the new cluster secret ({}). {effect}. Repair or stop these nodes, and rotate again.",
+        failures.join("; ")
+    )))
+}
+
+fn list_remaining(state: &State) -> RemainingCredentials {
+    let root = state.root.as_ref().map_or("", |root| &root.access_key);
+    let users = state.identities.users.values();
+    let local_users = users.filter(|user| user.login.is_none());
+    let keys = state.identities.service_accounts.values();
+    let keys = keys.map(|key| RemainingAccessKey {
+        access_key: key.credential.access_key.clone(),
+        owner: key.owner.as_deref().unwrap_or(root).to_owned(),
+        is_link: key.has_link_name(),
+    });
+    RemainingCredentials {
+        users: Vec::from_iter(local_users.map(|user| user.credential.access_key.clone())),
+        access_keys: keys.collect(),
+    }
+}
+
+async fn collect_reports(admin: &ClusterAdmin) -> Reports {
+    let mut reports = Reports::from_iter(admin.broadcast(pb::SecretReportRequest {}).await);
+    // Gossip still lists a node that has just been removed, which must not get the new secret.
+    let members = admin.node.topology.nodes();
+    let state = admin.node.cluster_state.view();
+    reports.retain(|node, _| members.contains(node) && !state.is_node_removed(node.as_u64()));
+    reports.insert(admin.node.topology.node_id, Ok(secret_report(&admin.node)));
+    reports
+}
+
+/// Returns the progress of a node. One that does not respond may lack the secret.
+fn phase_of(report: &Result<pb::SecretReport, String>, state: &State) -> SecretPhase {
+    let Ok(report) = report else {
+        return SecretPhase::Rotating;
+    };
+    let ca = state.node_ca.version();
+    let has_retired_ca = ca.phase() == CaPhase::Complete && report.node_ca >= ca.0;
+    if report.version > state.secret.version.0 {
+        SecretPhase::Unfinished
+    } else if report.version == state.secret.version.0 && has_retired_ca {
+        SecretPhase::Complete
+    } else {
+        SecretPhase::Rotating
+    }
+}
+
+/// Reports which nodes have the secret of the cluster state.
+pub(super) async fn status(
+    admin: &ClusterAdmin,
+    _: &AdminContext,
+) -> Result<AdminResponse, S3Error> {
+    let reports = collect_reports(admin).await;
+    let state = admin.node.cluster_state.view();
+    let describe = |(node, address)| {
+        let report = reports.get(&node);
+        NodeSecret {
+            address,
+            phase: report.map(|report| phase_of(report, &state)),
+            is_configured: matches!(report, Some(Ok(report)) if report.is_configured),
+        }
+    };
+    let nodes = Vec::from_iter(admin.addresses().into_iter().map(describe));
+    let any_node_is = |phase| nodes.iter().any(|node| node.phase == Some(phase));
+    let phase = if state.secret.has_older_credentials || any_node_is(SecretPhase::Unfinished) {
+        SecretPhase::Unfinished
+    } else if any_node_is(SecretPhase::Rotating) {
+        SecretPhase::Rotating
+    } else {
+        SecretPhase::Complete
+    };
+    json_response(&SecretStatus {
+        generation: state.secret.generation,
+        phase,
+        nodes,
+        departed_nodes: departed_nodes(admin, &state),
+    })
+}
+
+/// Returns the nodes that have left the cluster with the current secret.
+pub(super) fn departed_nodes(admin: &ClusterAdmin, state: &State) -> Vec<DepartedNode> {
+    let describe = |(node, departure)| {
+        let address = admin.node.topology.last_address(NodeId::new(node));
+        let reason = match departure {
+            Departure::Removed => "removed",
+            Departure::Lost => "lost",
+            Departure::Replaced => "replaced",
+        };
+        DepartedNode {
+            address: address.unwrap_or_else(|| format!("number {node}")),
+            reason: reason.to_owned(),
+        }
+    };
+    state.departed_nodes().into_iter().map(describe).collect()
+}
