@@ -14,12 +14,13 @@ export function SecretFacts({ status }: { status: SecretStatus }) {
     .filter((node) => node.phase !== "complete")
     .map((node) => `${node.address} (${node.phase ?? "offline"})`);
   const departed = departedNodes.map((node) => `${node.address} (${node.reason})`);
+  const state = <Status tone={PHASE_TONES[phase]}>{capitalize(phase)}</Status>;
   return (
     <>
       <Facts
         items={[
           ["Rotations", String(generation)],
-          ["State", <Status tone={PHASE_TONES[phase]}>{capitalize(phase)}</Status>],
+          ["State", state],
           ["Nodes not confirmed", pending.join(", ") || "None"],
         ]}
       />
