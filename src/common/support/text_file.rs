@@ -6,6 +6,8 @@ use std::fs;
 use std::io::{self, Read};
 use std::path::Path;
 
+use encoding_rs::UTF_8;
+
 const BYTE_ORDER_MARK: char = '\u{feff}';
 
 /// Decodes UTF-8, or UTF-16 that starts with a byte order mark. The mark is removed.
@@ -14,23 +16,12 @@ const BYTE_ORDER_MARK: char = '\u{feff}';
 ///
 /// [`io::ErrorKind::InvalidData`] if `bytes` are in another encoding.
 pub fn decode_text(bytes: Vec<u8>) -> io::Result<String> {
-    let decode_utf16 = |rest: &[u8], decode_unit: fn([u8; 2]) -> u16| {
-        let (units, odd) = rest.as_chunks();
-        let text = char::decode_utf16(units.iter().copied().map(decode_unit));
-        let text: Result<String, _> = text.collect();
-        text.ok().filter(|_| odd.is_empty())
-    };
-    let text = match bytes.as_slice() {
-        [0xff, 0xfe, ..] => decode_utf16(&bytes, u16::from_le_bytes),
-        [0xfe, 0xff, ..] => decode_utf16(&bytes, u16::from_be_bytes),
-        _ => String::from_utf8(bytes).ok(),
-    };
-    let message = "the text is not valid UTF-8; save it in that encoding";
-    let mut text = text.ok_or_else(|| io::Error::new(io::ErrorKind::InvalidData, message))?;
-    if text.starts_with(BYTE_ORDER_MARK) {
-        text.remove(0);
+    let (text, _, is_malformed) = UTF_8.decode(&bytes);
+    if is_malformed {
+        let message = "the text is not valid UTF-8; save it in that encoding";
+        return Err(io::Error::new(io::ErrorKind::InvalidData, message));
     }
-    Ok(text)
+    Ok(text.into_owned())
 }
 
 /// Reads `reader` to its end, and decodes it with [`decode_text`].
@@ -64,9 +55,7 @@ pub fn read_text_file(path: impl AsRef<Path>) -> io::Result<String> {
 /// Fails if the file cannot be read.
 pub fn read_pem_file(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
     let bytes = fs::read(path)?;
-    let text =
-        decode_text(bytes.clone()).unwrap_or_else(|_| String::from_utf8_lossy(&bytes).into_owned());
-    let text = text.replace(BYTE_ORDER_MARK, "\n");
+    let text = UTF_8.decode(&bytes).0.replace(BYTE_ORDER_MARK, "\n");
     let lines = text.lines().flat_map(|line| {
         let end_len = line.strip_prefix("-----END ").and_then(|label| {
             Some(line.len() - label.len() + label.find("-----")? + "-----".len())
