@@ -7,7 +7,7 @@ use types::{Epoch, RecordHeader, SequenceNumber};
 
 use crate::history::{DecidedRecord, History};
 use crate::mutants::{ProtocolRule, is_rule_disabled};
-use crate::recovery::{RecoveryDecision, decide_recovery};
+use crate::recovery::{RecoveryDecision, decide_recovery, never_committed};
 use crate::responses::{QuorumResponses, ReplicaRecord, VersionSelector};
 
 /// The records that one drive may discard.
@@ -73,8 +73,10 @@ pub fn collectable_tombstones(
 ///
 /// - A superseded record, if the same drive has the newer committed one. Otherwise the drive keeps
 ///   it until it is healed (counterexample 3).
-/// - A void record, once all drives have voted. Until then, a later recovery read could find more
-///   shards and recommit it, and a delayed discard would remove one of them.
+/// - A record with too few shards that enough drives deny (rule 3c), at once. After a further
+///   failure it could be undecidable, and hide the previous version (counterexample 31).
+/// - Any other void record, once all drives have voted. Until then, it may be void only because
+///   another one is presumed, or hold a shard that another record needs.
 /// - A stale record on a rebuilding drive, immediately, because the drive must not vote with it
 ///   (counterexample 16).
 pub fn discardable_records(
@@ -97,11 +99,18 @@ pub fn discardable_records(
     };
     let all_voted = responses.voters().len() == responses.drives()
         || is_rule_disabled(ProtocolRule::DiscardNeedsAllVotes);
+    let is_refuted = |record: &RecordHeader| {
+        let shares_data =
+            |other: &RecordHeader| other.data_id == record.data_id && !history.void.contains(other);
+        record.adds_shards()
+            && never_committed(responses, VersionSelector::All, record)
+            && !responses.headers().any(shares_data)
+    };
     let for_drive = |drive_index: usize| {
         let records = responses.records_of(drive_index);
         let is_discardable = |record: &&ReplicaRecord| {
             let void = history.void.contains(&record.header);
-            void && (all_voted || !is_on_voter(&record.header))
+            void && (all_voted || !is_on_voter(&record.header) || is_refuted(&record.header))
                 || is_superseded(drive_index, &record.header)
         };
         let records: Vec<_> = records
@@ -267,14 +276,38 @@ mod tests {
 
     #[cfg(feature = "mutants")]
     #[test]
-    #[should_panic(expected = "the failed drive may have a second shard")]
+    #[should_panic(expected = "only the history makes it void")]
     fn detects_mutant_that_discards_before_all_votes() {
         crate::disable_rule(ProtocolRule::DiscardNeedsAllVotes);
-        keeps_void_record_until_all_drives_vote();
+        keeps_excluded_record_until_all_drives_vote();
     }
 
     #[test]
-    fn keeps_void_record_until_all_drives_vote() {
+    fn keeps_excluded_record_until_all_drives_vote() {
+        let excluded = versioned(2, 2).after(2, 1);
+        let both = [marked(versioned(2, 2).after(3, 1)), unmarked(excluded)];
+        let responses = votes(&[Some(&both), Some(&both[..1]), None, None]);
+        let history = decide(&responses);
+        assert_eq!(history.void, [excluded]);
+        assert_eq!(
+            discardable_records(&responses, &history),
+            [],
+            "only the history makes it void"
+        );
+    }
+
+    #[test]
+    fn keeps_void_record_whose_shard_another_record_can_use() {
+        let object = null(2, 2).at(1);
+        let (has, recommitted) = ([marked(object)], [unmarked(updated(object, 2))]);
+        let responses = votes(&[Some(&recommitted), Some(&has), Some(&has), None]);
+        let history = decide(&responses);
+        assert_eq!(history.void, [recommitted[0].header]);
+        assert_eq!(discardable_records(&responses, &history), []);
+    }
+
+    #[test]
+    fn counterexample_31_discards_refuted_record_while_a_drive_is_offline() {
         let mut responses = votes(&[
             Some(&[unmarked(null(2, 2).at(2)), unmarked(null(2, 2).at(1))]),
             Some(&[unmarked(null(2, 2).at(1))]),
@@ -287,15 +320,12 @@ mod tests {
             drive_index: 0,
             records: vec![(seq_at(2), seq_at(2))],
         };
-        assert_eq!(discardable_records(&responses, &history), [void]);
+        let void = [void];
+        assert_eq!(discardable_records(&responses, &history), void);
         responses.add_failure(3);
         let history = decide(&responses);
         assert_eq!(history.void.len(), 1);
-        assert_eq!(
-            discardable_records(&responses, &history),
-            [],
-            "the failed drive may have a second shard"
-        );
+        assert_eq!(discardable_records(&responses, &history), void);
         responses.add_failure(2);
         assert_eq!(
             decide_recovery(&responses, VersionSelector::All),

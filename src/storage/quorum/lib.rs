@@ -59,6 +59,7 @@ mod tally;
 #[cfg(test)]
 mod testing;
 mod undecidable;
+mod witness;
 mod write_policy;
 
 pub use drive_mask::DriveMask;
@@ -78,4 +79,5 @@ pub use sequencer::Sequencer;
 pub use survey::HistorySurvey;
 pub use tally::{CommitTally, TallyStatus, can_start_commit};
 pub use undecidable::{decide_recovery_presuming, history_before, presumed_listing};
+pub use witness::{Sources, Witness};
 pub use write_policy::{WritePolicy, is_write_quorum};

@@ -16,7 +16,7 @@ pub enum ProtocolRule {
     RereadOnMismatch,
     /// A commit in flight is never abandoned (counterexample 11).
     NeverAbandonCommit,
-    /// Void records are discarded only after all drives have voted (counterexample 13).
+    /// A record that only the version history makes void is discarded after all drives have voted.
     DiscardNeedsAllVotes,
     /// A record found only on rebuilding drives is void (counterexample 16).
     StaleRecordsAreVoid,
@@ -28,6 +28,11 @@ pub enum ProtocolRule {
     NoGapInHistory,
     /// The write quorum is k plus the drives of one node, not k + 1 (counterexample 18).
     QuorumCoversNode,
+    /// A rebuilding position proves the absence of records that it cannot have lost
+    /// (counterexample 29).
+    WitnessesCount,
+    /// A presumed record is not copied to a position whose source may return (counterexample 30).
+    PresumeAfterMerge,
     /// A failed write does not count toward the write quorum.
     CountOnlySuccesses,
     /// A drive that does not respond is not a vote for "absent".

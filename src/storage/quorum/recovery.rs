@@ -73,7 +73,7 @@ pub(crate) fn blocking_record(
     let is_undecided = |record: &MergedRecord| {
         record.drives.len() >= record.header.recommit_quorum()
             && !unreadable.contains(&record.header.seq)
-            || !never_committed(responses, VersionSelector::All, record)
+            || !never_committed(responses, VersionSelector::All, &record.header)
     };
     match decide(responses, VersionSelector::All, &is_undecided) {
         RecoveryDecision::Recommit { header, .. } => Some(header),
@@ -97,14 +97,14 @@ fn decide(
     // their history, so every drive first gets the chance to prove it void.
     let can_recommit = |record: &MergedRecord| {
         let may_be_void =
-            !responses.pending().is_empty() || never_committed(responses, selector, record);
+            !responses.pending().is_empty() || never_committed(responses, selector, &record.header);
         can_recommit(record) && !(may_be_void && may_have_been_skipped(&record.header, &records))
     };
     let mut states = classify(&records);
     for (record, state) in records.iter().zip(&mut states) {
         if *state == CommitState::Undecided
             && !can_recommit(record)
-            && never_committed(responses, selector, record)
+            && never_committed(responses, selector, &record.header)
         {
             *state = CommitState::Void;
         }
@@ -193,16 +193,13 @@ fn to_history(
 
 /// Returns whether the record has fewer than W copies even if every drive that may have it does
 /// (rule 3c). A record with enough shards is recommitted instead (rule 3b).
-fn never_committed(
+pub(crate) fn never_committed(
     responses: &QuorumResponses,
     selector: VersionSelector,
-    record: &MergedRecord,
+    header: &RecordHeader,
 ) -> bool {
-    let lacking = responses
-        .voters_covering(selector, record.header.created_seq)
-        .without(record.drives);
-    let possible = DriveMask::all(responses.drives()).without(lacking);
-    !is_write_quorum(&record.header, possible) || is_rule_disabled(ProtocolRule::RollbackNeedsProof)
+    let possible = DriveMask::all(responses.drives()).without(responses.deniers(selector, header));
+    !is_write_quorum(header, possible) || is_rule_disabled(ProtocolRule::RollbackNeedsProof)
 }
 
 /// Returns the newest among `record` and the undecided records that exclude it. Higher sequence

@@ -8,6 +8,7 @@ use types::{RecordHeader, RecordKind, SequenceNumber, VersionId};
 use crate::drive_mask::DriveMask;
 use crate::mutants::{ProtocolRule, is_rule_disabled};
 use crate::undecidable::rewrite;
+use crate::witness::Witness;
 use crate::write_policy::is_write_quorum;
 
 /// One drive's copy of a record.
@@ -59,7 +60,7 @@ impl VersionSelector {
 enum DriveResponse {
     Pending,
     Failed,
-    Rebuilding(Vec<ReplicaRecord>),
+    Rebuilding(Vec<ReplicaRecord>, Witness),
     Voted(Vec<ReplicaRecord>),
 }
 
@@ -103,9 +104,19 @@ impl QuorumResponses {
     /// Adds the response of a rebuilding drive. Its copies count, but a record that it lacks may
     /// still exist (rule 10).
     pub fn add_rebuilding(&mut self, drive_index: usize, records: Vec<ReplicaRecord>) {
+        self.add_witness(drive_index, records, Witness::NONE);
+    }
+
+    /// Like [`Self::add_rebuilding`], for a fenced read of a position whose past is known.
+    pub fn add_witness(
+        &mut self,
+        drive_index: usize,
+        records: Vec<ReplicaRecord>,
+        witness: Witness,
+    ) {
         self.set_response(
             drive_index,
-            DriveResponse::Rebuilding(sort_newest_first(records)),
+            DriveResponse::Rebuilding(sort_newest_first(records), witness),
         );
     }
 
@@ -139,7 +150,7 @@ impl QuorumResponses {
         self.drives_where(|response| {
             matches!(
                 response,
-                DriveResponse::Voted(_) | DriveResponse::Rebuilding(_)
+                DriveResponse::Voted(_) | DriveResponse::Rebuilding(..)
             )
         })
     }
@@ -148,7 +159,7 @@ impl QuorumResponses {
     /// responded.
     pub fn records_of(&self, drive_index: usize) -> &[ReplicaRecord] {
         match self.responses.get(drive_index) {
-            Some(DriveResponse::Voted(records) | DriveResponse::Rebuilding(records)) => records,
+            Some(DriveResponse::Voted(records) | DriveResponse::Rebuilding(records, _)) => records,
             _ => &[],
         }
     }
@@ -185,6 +196,52 @@ impl QuorumResponses {
         (0..self.drives()).filter(holds).collect()
     }
 
+    /// Returns the positions that may have acknowledged a record and lost it. Only these may
+    /// receive a presumed record: a copy on any other would destroy evidence that it is void.
+    pub fn may_have_lost(&self, header: &RecordHeader) -> DriveMask {
+        let intact = self.voters().union(self.witnesses(header));
+        let intact = intact.union(self.awaited_witnesses(header));
+        DriveMask::all(self.drives()).without(intact)
+    }
+
+    /// Returns the rebuilding positions that will be able to show whether they acknowledged a
+    /// record. While it is presumed and they lack it, they must not start to vote.
+    pub fn awaited_witnesses(&self, header: &RecordHeader) -> DriveMask {
+        self.witnesses_where(|witness| {
+            witness.may_cover(header)
+                && !witness.covers(header)
+                && !is_rule_disabled(ProtocolRule::PresumeAfterMerge)
+        })
+    }
+
+    /// Returns the positions that have provably never acknowledged a record, or have dropped it
+    /// for a newer one.
+    pub(crate) fn deniers(&self, selector: VersionSelector, header: &RecordHeader) -> DriveMask {
+        let intact = self.voters().union(self.witnesses(header));
+        self.covering(intact, selector, header.created_seq)
+            .without(self.drives_with(header))
+    }
+
+    fn witnesses(&self, header: &RecordHeader) -> DriveMask {
+        self.witnesses_where(|witness| witness.covers(header))
+    }
+
+    fn witnesses_where(&self, predicate: impl Fn(Witness) -> bool) -> DriveMask {
+        self.drives_where(|response| {
+            matches!(response, DriveResponse::Rebuilding(_, witness) if predicate(*witness))
+                && !is_rule_disabled(ProtocolRule::WitnessesCount)
+        })
+    }
+
+    /// Replaces the records of a drive that has responded, and keeps its role.
+    pub(crate) fn replace_records(&mut self, drive_index: usize, new: Vec<ReplicaRecord>) {
+        if let Some(DriveResponse::Voted(records) | DriveResponse::Rebuilding(records, _)) =
+            self.responses.get_mut(drive_index)
+        {
+            *records = sort_newest_first(new);
+        }
+    }
+
     /// Returns whether a read quorum has voted.
     pub(crate) fn has_quorum(&self) -> bool {
         self.voters().len() >= self.read_quorum()
@@ -198,12 +255,21 @@ impl QuorumResponses {
         selector: VersionSelector,
         created_seq: SequenceNumber,
     ) -> DriveMask {
+        self.covering(self.voters(), selector, created_seq)
+    }
+
+    fn covering(
+        &self,
+        drives: DriveMask,
+        selector: VersionSelector,
+        created_seq: SequenceNumber,
+    ) -> DriveMask {
         let covers = |drive_index: &usize| {
             selector != VersionSelector::Current
                 || response_cutoff(self.records_of(*drive_index))
                     .is_none_or(|cutoff| cutoff <= created_seq)
         };
-        self.voters().iter().filter(covers).collect()
+        drives.iter().filter(covers).collect()
     }
 
     /// Merges the responses into distinct records, in descending `(created_seq, seq)` order.

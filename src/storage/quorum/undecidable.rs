@@ -130,11 +130,7 @@ pub(crate) fn rewrite(
             .iter()
             .copied()
             .filter_map(&map);
-        if responses.voters().contains(drive_index) {
-            rewritten.add_vote(drive_index, records.collect());
-        } else {
-            rewritten.add_rebuilding(drive_index, records.collect());
-        }
+        rewritten.replace_records(drive_index, records.collect());
     }
     rewritten
 }

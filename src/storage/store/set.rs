@@ -27,6 +27,7 @@ pub(crate) mod slow_heals;
 pub(crate) mod stragglers;
 pub(crate) mod under_replicated;
 pub(crate) mod unhealed;
+mod witness;
 pub(crate) mod write_set;
 
 use std::ops::Deref;
@@ -323,7 +324,8 @@ impl ErasureSet {
         if self.counts_toward_quorum(drive_index, role) {
             responses.votes.add_vote(drive_index, replicas);
         } else {
-            responses.votes.add_rebuilding(drive_index, replicas);
+            let witness = self.witness(drive_index, request.raise_fence);
+            responses.votes.add_witness(drive_index, replicas, witness);
         }
         if let Some(slot) = responses.records.get_mut(drive_index) {
             *slot = Some(records.into_iter().map(strip_substitute).collect());

@@ -239,6 +239,10 @@ impl Transfer {
                 self.for_each_slot(|ends| Box::pin(ends.mirror_queue()))
                     .await;
             }
+            if self.kind == TransferKind::Merge && self.source.drive.awaits_admission() {
+                // The cluster state would record an intact source as merged.
+                self.fail(|_, _| true, &"the drive has lost data");
+            }
             self.has_work()
         })
     }

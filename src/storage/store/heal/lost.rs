@@ -3,6 +3,9 @@
 //! A rebuilding drive receives the record of such a version without a shard, so that it can vote
 //! without denying the version. The record keeps its sequence number and is therefore never marked
 //! committed by this. Drives thus retain the record that it replaced, which is repaired as well.
+//!
+//! A presumed record goes only to the positions that may have lost it. One whose source may still
+//! return does not finish its rebuild instead (counterexample 30).
 
 use std::sync::Arc;
 
@@ -158,10 +161,13 @@ impl HealTarget<'_> {
         let header = &version.header;
         let lease = round.lease;
         let responses = round.responses;
-        // A voting drive that lacks a presumed record is evidence that it never committed.
-        let is_target =
-            |drive_index: &usize| !is_presumed || !round.votes.voters().contains(*drive_index);
-        let targets: DriveMask = (0..self.set.len()).filter(is_target).collect();
+        let (targets, awaited) = if is_presumed {
+            let awaited = round.votes.awaited_witnesses(header);
+            let awaited = awaited.without(round.votes.drives_with(header));
+            (round.votes.may_have_lost(header), awaited)
+        } else {
+            (DriveMask::all(self.set.len()), DriveMask::NONE)
+        };
         let lacks = |drive_index: &usize| responses.replica(*drive_index, header).is_none();
         let missing: DriveMask = responses
             .readable()
@@ -175,10 +181,10 @@ impl HealTarget<'_> {
         if repair.unavailable && (is_presumed || is_unconfirmed(responses, version)) {
             repair.stale = DriveMask::NONE;
         } else if !repair.lost {
-            repair.stale = repair.stale.union(missing);
+            repair.stale = repair.stale.union(missing).union(awaited);
             return Ok(repair);
         }
-        repair.stale = repair.stale.union(missing);
+        repair.stale = repair.stale.union(missing).union(awaited);
         if self.mode == HealMode::Repair && !missing.is_empty() && repair.repaired == 0 {
             let payload = self.without_shards(responses, header, missing).await?;
             repair.repaired = replicate_record(self.set, lease, payload).await;

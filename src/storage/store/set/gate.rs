@@ -12,7 +12,7 @@ use drive::{
     RecordKey, RecordsRequest, Scan, ScanPage, ShardRead, ShardReader, ShardStager, StageRequest,
     Status, WatermarkUpdate,
 };
-use layout::Layout;
+use layout::{Admission, Layout};
 use parking_lot::Mutex;
 use types::{DataId, DeploymentId, DriveId, Epoch, SequenceNumber, Slot, SlotMask};
 
@@ -225,6 +225,8 @@ pub(crate) struct GatedDrive {
     drive: OnceLock<Arc<dyn Drive>>,
     gate: Arc<Gate>,
     pub(crate) changes: Mutex<ChangeLog>,
+    /// The latest admission that this process knows of.
+    pub(super) admission: Mutex<Admission>,
     /// See [`Mover::purged_admission`](crate::Mover::purged_admission).
     pub(crate) purged_admission: AtomicU64,
     /// The highest log position that the drive has acknowledged.
@@ -239,6 +241,7 @@ impl GatedDrive {
             drive: OnceLock::new(),
             gate: Arc::clone(gate),
             changes: Mutex::default(),
+            admission: Mutex::default(),
             purged_admission: AtomicU64::new(0),
             log_position: AtomicU64::new(0),
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drive::{Drive, Status};
-use layout::{Layout, PositionState};
+use layout::{Arrival, DriveRole, Layout, PositionState};
 use parking_lot::RwLock;
 use quorum::DriveMask;
 use tokio::sync::watch;
@@ -27,6 +27,8 @@ pub(crate) struct Row {
     states: Vec<PositionState>,
     /// Whether a drive that was given up may return with shards that a rebuilding position lacks.
     pub(crate) awaits_source: bool,
+    /// The positions that are rebuilding after a move.
+    pub(super) handovers: BTreeMap<usize, Handover>,
     /// When a switching position starts to count as offline.
     switch_deadline: Instant,
     /// The positions, grouped by node.
@@ -40,6 +42,36 @@ pub(crate) struct Row {
     pub(crate) fence: Epoch,
     /// Grows whenever a position is vacated.
     pub(crate) membership: Epoch,
+}
+
+/// The move of a position away from lost drives.
+#[derive(PartialEq, Eq)]
+pub(super) struct Handover {
+    pub(super) since: Epoch,
+    /// The numbers of those drives.
+    pub(super) sources: Vec<u16>,
+    /// Whether all of them have returned and added their records.
+    pub(super) is_merged: bool,
+    /// Whether that can still happen.
+    pub(super) can_merge: bool,
+}
+
+/// Returns the handovers of a row, by position.
+fn handovers(layout: &Layout, row: &layout::Row) -> BTreeMap<usize, Handover> {
+    let can_merge = |(source, is_merged): (&u16, &bool)| {
+        let entry = layout.drive(*source);
+        *is_merged || entry.is_some_and(|entry| entry.role != DriveRole::Removed)
+    };
+    let handover = |arrival: &Arrival| Handover {
+        since: Epoch::from_u64(arrival.since),
+        sources: arrival.sources.keys().copied().collect(),
+        is_merged: arrival.sources.values().all(|is_merged| *is_merged),
+        can_merge: arrival.sources.iter().all(can_merge),
+    };
+    let arrivals = row.arrivals.iter();
+    arrivals
+        .map(|(position, arrival)| (usize::from(*position), handover(arrival)))
+        .collect()
 }
 
 impl Row {
@@ -177,12 +209,13 @@ impl Table {
                 stored.state(usize::from(*position)) != PositionState::Switching
                     && layout.awaits_source(arrival)
             });
+            let handovers = handovers(layout, stored);
             let numbers = || stored.drives.iter().copied().map(usize::from);
             let is_unchanged = |row: &&Arc<Row>| {
                 has_same_domains
                     && row.fence.as_u64() == stored.fence
                     && row.states == states
-                    && row.awaits_source == awaits_source
+                    && (row.awaits_source, &row.handovers) == (awaits_source, &handovers)
                     && row
                         .members
                         .iter()
@@ -203,6 +236,7 @@ impl Table {
                     members: numbers().map(|drive| Arc::clone(&members[drive])).collect(),
                     states,
                     awaits_source,
+                    handovers,
                     switch_deadline: same_switch.map_or_else(
                         || Instant::now() + SWITCH_TIMEOUT,
                         |row| row.switch_deadline,

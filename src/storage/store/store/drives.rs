@@ -163,6 +163,11 @@ impl Store {
     /// An empty or damaged drive is rebuilt under this index before it counts toward quorum (commit
     /// rule 10, drive admission). All earlier grants and layouts must already have been applied.
     pub fn admit_drive(&self, drive: u16, membership: Epoch) {
+        let admission = layout::Admission {
+            epoch: membership.as_u64(),
+            in_quorum: false,
+        };
+        self.shared.drives.get(drive).set_admission(admission);
         for namespace in self.namespaces.all() {
             if let Some(holder) = namespace.rows.table().drives.get(usize::from(drive)) {
                 holder

@@ -48,6 +48,9 @@ impl Store {
         let mut applied = self.applied.lock();
         let gate = &self.shared.drives.gate;
         gate.prepare(layout.revision);
+        for (number, admission) in (0..).zip(admissions) {
+            self.shared.drives.get(number).set_admission(*admission);
+        }
         let before = self.namespaces.snapshot();
         let open = |layout: &Layout| {
             before.get(layout.namespace).cloned().unwrap_or_else(|| {

@@ -13,7 +13,8 @@ use drive::{
     Record, RecordKey, RecordsRequest, ShardRead, StageRequest, VersionSelector,
 };
 use futures_util::StreamExt;
-use quorum::ShardHealth;
+use futures_util::stream::FuturesUnordered;
+use quorum::DriveMask;
 use types::{DataId, DataLocation, RecordHeader, SequenceNumber};
 
 use crate::commit::rewrite::{encode_frame, fetch_record};
@@ -22,6 +23,8 @@ use crate::protocol::heal::HealDepth;
 use crate::record::header_only;
 use crate::record::metadata::{Extent, ObjectMetadata};
 use crate::set::ErasureSet;
+use crate::set::fences::raise_fence_on;
+use crate::set::position::Position;
 use crate::shards::ExtentReader;
 use crate::transfer::index::{KeyRecords, any_membership};
 use crate::transfer::{TransferError, TransferKind};
@@ -80,28 +83,55 @@ impl KeyCopy {
         Ok(())
     }
 
-    /// Returns whether the current row has a record. If not, it is void or obsolete.
+    /// Returns whether the current row may have a record. If not, it is void or obsolete.
+    ///
+    /// After a merge, a record that the target lacks counts as never acknowledged by its position.
+    /// The voters that lack it must therefore reject a commit in flight (counterexample 32).
     async fn is_in_row(&self, header: &RecordHeader) -> Result<bool, Error> {
+        if self.voters_lacking(header).await.is_none() {
+            return Ok(true);
+        }
+        let fenced = raise_fence_on(&self.set, self.set.voting_drives(), self.fence).await;
+        match self.voters_lacking(header).await {
+            None => Ok(true),
+            Some(lacking)
+                if lacking.intersection(fenced).len() >= self.set.standard.read_quorum() =>
+            {
+                Ok(false)
+            }
+            Some(_) => Err(Error::Unavailable(Cause::ReadQuorum)),
+        }
+    }
+
+    /// Returns the voters that lack a record, or `None` if any drive has it or a damaged copy.
+    async fn voters_lacking(&self, header: &RecordHeader) -> Option<DriveMask> {
         let voters = self.set.voting_drives();
-        let mut replicas = self.set.fetch_replicas(
-            &self.record_key,
-            self.fence.slot,
-            header,
-            InlineFrames::Small,
-        );
-        let mut lacking = 0;
-        while let Some((position, replica)) = replicas.next().await {
-            match replica {
-                Ok(_) => return Ok(true),
-                Err(health) => {
-                    lacking += usize::from(health == ShardHealth::Bad && voters.contains(position))
-                }
+        let read = |(at, position): (usize, &Position)| {
+            let records = position.read_records(self.exact_request(header, InlineFrames::Small));
+            async move { (at, records.await) }
+        };
+        let mut reads: FuturesUnordered<_> = self.set.drives.iter().enumerate().map(read).collect();
+        let mut lacking = DriveMask::NONE;
+        while let Some((at, records)) = reads.next().await {
+            match records {
+                Ok(records) if records.is_empty() => lacking.insert(at),
+                Err(drive::Error::Missing) => lacking.insert(at),
+                Ok(_) | Err(drive::Error::Corrupt(_)) => return None,
+                Err(_) => {}
             }
         }
-        if lacking < self.set.standard.read_quorum() {
-            return Err(Error::Unavailable(Cause::ReadQuorum));
+        Some(lacking.intersection(voters))
+    }
+
+    fn exact_request(&self, header: &RecordHeader, frames: InlineFrames) -> RecordsRequest {
+        RecordsRequest {
+            raise_fence: None,
+            slot: self.fence.slot,
+            record_key: Arc::clone(&self.record_key),
+            selector: VersionSelector::Exact(header.created_seq, header.seq),
+            frames,
+            membership: any_membership(),
         }
-        Ok(false)
     }
 
     async fn read_record(
@@ -109,14 +139,7 @@ impl KeyCopy {
         drive: &dyn Drive,
         header: &RecordHeader,
     ) -> Result<Option<DriveRecord>, drive::Error> {
-        let records = drive.read_records(RecordsRequest {
-            raise_fence: None,
-            slot: self.fence.slot,
-            record_key: Arc::clone(&self.record_key),
-            selector: VersionSelector::Exact(header.created_seq, header.seq),
-            frames: InlineFrames::All,
-            membership: any_membership(),
-        });
+        let records = drive.read_records(self.exact_request(header, InlineFrames::All));
         match records.await {
             Err(drive::Error::Missing) => Ok(None),
             records => Ok(records?.pop()),

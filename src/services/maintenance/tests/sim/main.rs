@@ -15,6 +15,7 @@ mod encryption;
 mod entropy;
 mod foreign;
 mod handles;
+mod level;
 #[path = "../../../../storage/store/tests/objects/linear.rs"]
 mod linear;
 mod move_oracles;

@@ -21,6 +21,7 @@ use tokio::time::{Instant, sleep};
 use types::{Epoch, NodeId, StartId};
 
 use crate::drives::{DriveBay, DriveClient};
+use crate::level::AtNewestLevel;
 use crate::mutants::{Mutant, copy_fences};
 use crate::net::Process;
 use crate::object_lock::SimClock;
@@ -106,7 +107,7 @@ impl Node {
             inline_memory: (local.node as u64 % 2) << 20,
             local_node: Some(NodeId::new(node_id(local.node))),
             version_mac: Some(VersionMac::new(cluster_state.keyring_root())),
-            bucket_state: Arc::new(maintenance::ClusterBucketState::new(&cluster_state)),
+            bucket_state: Arc::new(AtNewestLevel::new(&cluster_state)),
             clock: Arc::new(SimClock::new(world, local)),
             queue_rules: Vec::from_iter(world.plan.queue.then(|| Arc::clone(&world.queue) as _)),
             queue_window_len: crate::queue::window_len(world.plan.seed),

@@ -6,7 +6,7 @@ use crate::config::Mutant;
 use crate::drive::DriveResult;
 use crate::model::{INITIAL_RECORD, Model, Step, Successors};
 use crate::record::{Record, Records, pack_records, present};
-use crate::state::{Drive, Mode, Node, Phase, Responses, State};
+use crate::state::{Drive, Mode, Node, Past, Phase, Responses, State};
 
 impl Model {
     pub(crate) fn cluster_steps(&self, state: &State, out: &mut Successors) {
@@ -179,6 +179,7 @@ impl Model {
             next.cluster_state.membership = next.cluster_state.index;
             next.cluster_state.index
         };
+        next.drives[drive].past.admitted = next.cluster_state.index;
         out.push((Step::Admit { drive }, next));
     }
 
@@ -254,11 +255,25 @@ impl Model {
             if present(contents).any(|record| void(record) && !voted(record)) {
                 return None;
             }
+            let unreadable = self.unreadable(&responses);
             for version in &history.versions {
-                next.drives[drive]
-                    .commit(Record::from_header(&version.header, false), &self.config);
+                let mut record = Record::from_header(&version.header, false);
+                if unreadable.contains(&version.header.seq) {
+                    record = record.without_shard();
+                }
+                next.drives[drive].commit(record, &self.config);
             }
         }
+        let past = &mut next.drives[drive].past;
+        *past = Past {
+            // Forgetting the admission merges states, and only makes the drive prove more.
+            admitted: if self.config.presumes {
+                past.admitted
+            } else {
+                0
+            },
+            ..Past::default()
+        };
         next.drives[drive].mode = Mode::Voting;
         next.rebuild = Responses::default();
         Some(next)

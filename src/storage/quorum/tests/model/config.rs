@@ -56,11 +56,6 @@ pub(crate) enum Mutant {
     RejectFromCache,
     /// Counterexample 12: an operation is forwarded twice.
     CommitTwice,
-    /// Counterexample 13: void records are discarded before all drives have voted.
-    ///
-    /// This also implies `RecommitWithOldSeq`, because a delayed discard would not match a record
-    /// with a new sequence number.
-    DiscardWithoutAllVotes,
     /// Counterexample 15: a process reuses a recovery decision under a new grant.
     KeepDecision,
     /// Counterexample 16: a drive that lost its latest writes votes with its remaining records.
@@ -89,7 +84,7 @@ pub(crate) enum Mutant {
     AckEarly,
     /// Rule 3b: a record is adopted without being recommitted.
     AdoptWithoutRecommit,
-    /// Counterexample 14: a recommitted record keeps its sequence number.
+    /// Counterexamples 13 and 14: a recommitted record keeps its sequence number.
     RecommitWithOldSeq,
     /// Rule 8: a tombstone is collected when a read quorum has it.
     CollectOnQuorum,
@@ -128,6 +123,12 @@ pub(crate) enum Mutant {
     AlwaysRebuild,
     /// Counterexample 25: a position is vacated while another is being rebuilt.
     VacateAnyTime,
+    /// Rule 3c: a rebuilding drive proves the absence of any record.
+    WitnessAnyRecord,
+    /// Rule 3c: a position counts as complete before its source has returned.
+    WitnessBeforeMerge,
+    /// Counterexample 32: a returning source omits a record without fencing the drives that lack it.
+    MergeUnfenced,
 }
 
 /// The workload, faults and protocol features of one run.
@@ -164,6 +165,9 @@ pub(crate) struct Config {
     pub(crate) moves: u8,
     /// How many drives fail permanently. Needs moves.
     pub(crate) failures: u8,
+    /// Whether leaseholders presume undecidable records, and copy them without shards. No record may
+    /// then be undecidable or unreadable unless two drives have lost data since its lease began.
+    pub(crate) presumes: bool,
     /// The names of the first steps, separated by spaces. They lead a search to states that are too
     /// deep to reach otherwise.
     pub(crate) prefix: &'static str,
@@ -188,6 +192,7 @@ impl Config {
         node_drives: 0,
         moves: 0,
         failures: 0,
+        presumes: false,
         prefix: "",
         mutant: None,
     };

@@ -67,12 +67,15 @@ impl Drive {
     /// Adds a record and keeps older ones (rule 6). Rejects a known sequence number with different
     /// data.
     pub(crate) fn commit(&mut self, record: Record, config: &Config) -> DriveResult {
-        if let Some(stored) = present(&self.records).find(|stored| stored.seq() == record.seq()) {
-            return if stored.same_as(record) {
-                DriveResult::Accepted
-            } else {
-                DriveResult::Rejected
-            };
+        let is_known = |stored: &&mut Record| stored.is_some() && stored.seq() == record.seq();
+        if let Some(stored) = self.records.iter_mut().find(is_known) {
+            if !stored.same_as(record) {
+                return DriveResult::Rejected;
+            }
+            if record.has_shard() {
+                *stored = record.with_mark(stored.is_marked());
+            }
+            return DriveResult::Accepted;
         }
         let supersedes = |stored: Record| stored.is_marked() && stored.seq() > record.seq();
         if !config.versioned && present(&self.records).any(supersedes) {

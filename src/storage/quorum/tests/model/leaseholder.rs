@@ -10,6 +10,7 @@ use crate::config::{Mutant, Operation};
 use crate::drive::DriveResult;
 use crate::linearizability::OpResult;
 use crate::model::{Model, Step, Successors};
+use crate::presumption::known_past;
 use crate::record::{Record, Records, epoch, pack_records, pack_seq, present};
 use crate::state::{Message, MessageKind, Mode, Node, Phase, Progress, Responses, State};
 
@@ -20,6 +21,7 @@ impl Model {
                 Phase::Fencing => self.fence_without_reading(state, node_index, out),
                 Phase::Recovering => {
                     self.continue_recovery(state, node_index, out);
+                    self.presume(state, node_index, out);
                     if self.config.blind_puts {
                         self.write(state, node_index, out);
                     }
@@ -43,7 +45,7 @@ impl Model {
         let covered = (0..self.operations.len())
             .filter(waits)
             .fold(0, |mask, op| mask | 1 << op);
-        let versions = self.operations.contains(&Operation::ListVersions);
+        let versions = self.operations.contains(&Operation::ListVersions) || self.config.presumes;
         let node = &mut state.nodes[node_index];
         node.phase = Phase::Recovering;
         node.reads_all_versions = versions;
@@ -110,6 +112,9 @@ impl Model {
                 &drive_state,
                 self.selector(node),
             );
+            if node.fence >= state.cluster_state.membership {
+                next.nodes[node_index].responses.pasts[drive] = known_past(state, drive);
+            }
             let decided = self.decide(&next, node_index);
             // A decision takes effect immediately. Only heal keeps reading, because it needs all
             // drives.
@@ -164,8 +169,7 @@ impl Model {
                 }
                 node.phase = Phase::Recommitting;
                 let own = record.epoch() == node.grant;
-                let old = [Mutant::RecommitWithOldSeq, Mutant::DiscardWithoutAllVotes];
-                let record = if own || old.into_iter().any(|mutant| self.config.has(mutant)) {
+                let record = if own || self.config.has(Mutant::RecommitWithOldSeq) {
                     record
                 } else {
                     record.with_seq(node.issue())
@@ -272,10 +276,7 @@ impl Model {
                 recipients,
             ));
         }
-        if self.config.has(Mutant::DiscardWithoutAllVotes) {
-            responses.received = self.all_drives();
-        }
-        for discard in discardable_records(&self.to_votes(&responses), history) {
+        for discard in discardable_records(&votes, history) {
             let remaining = 1 << self.drives_by_position(&responses)[discard.drive_index];
             next.send(message(
                 MessageKind::Discard,
@@ -301,7 +302,7 @@ impl Model {
             let shard = |drive_index: usize| match responses.received & 1 << drive_index {
                 0 => ShardHealth::Unknown,
                 _ if present(&responses.records[drive_index])
-                    .any(|stored| stored.same_as(record)) =>
+                    .any(|stored| stored.same_as(record) && stored.has_shard()) =>
                 {
                     ShardHealth::Good
                 }

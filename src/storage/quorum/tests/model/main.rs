@@ -2,9 +2,10 @@
 //!
 //! The model has one key on one erasure set, two processes that compete for its lease, and
 //! concurrent clients. It includes delayed, lost and reordered messages, heal, tombstone
-//! collection, re-encoding, replacing a drive with an empty or restored one, and moving a position
-//! to another drive. All decisions come from the `quorum` crate; only the drives and the network
-//! are modelled here.
+//! collection, re-encoding, presumption, replacing a drive with an empty or restored one, and moving
+//! a position to another drive.
+//!
+//! All decisions come from the `quorum` crate; only the drives and the network are modelled here.
 //!
 //! An offline drive is modelled as message delay. A fenced request whose response is lost needs no
 //! transition of its own: it is equivalent to losing the messages that the drive would then reject.
@@ -23,6 +24,8 @@ mod model;
 mod move_tests;
 mod moves;
 mod node_loss;
+mod presumption;
+mod presumption_tests;
 mod reader;
 mod record;
 mod search;

@@ -2,7 +2,7 @@
 
 use quorum::{
     DriveMask, QuorumResponses, RecoveryDecision, ReplicaRecord, VersionSelector, WritePolicy,
-    decide_recovery,
+    decide_recovery_excluding,
 };
 use types::{Geometry, RecordHeader, RecordKind as HeaderKind};
 
@@ -26,6 +26,7 @@ pub(crate) enum Step {
     FencedQuorum { node: usize },
     FencedRead { node: usize, drive: usize },
     FencedReadAndDecide { node: usize, drive: usize },
+    Presume { node: usize },
     Renew { node: usize },
     Reencode { node: usize },
     StartCommit { node: usize, op: usize },
@@ -287,7 +288,7 @@ impl Model {
             }
             let records = self.replicas(&responses.records[drive]);
             if responses.rebuilding & 1 << drive != 0 && !self.config.has(Mutant::RebuildingVotes) {
-                votes.add_rebuilding(position, records);
+                votes.add_witness(position, records, self.witness(responses.pasts[drive]));
             } else {
                 votes.add_vote(position, records);
             }
@@ -304,7 +305,8 @@ impl Model {
         let mut responses = *responses;
         loop {
             let votes = self.to_votes(&responses);
-            let decision = decide_recovery(&votes, selector);
+            let unreadable = self.unreadable(&responses);
+            let decision = decide_recovery_excluding(&votes, selector, &unreadable);
             let enough = votes.voters().len() >= votes.read_quorum();
             if decision != RecoveryDecision::Wait
                 || !enough
@@ -396,6 +398,7 @@ impl Model {
     /// shards. Checked only for unversioned keys that have not been deleted.
     ///
     /// Until a drive is lost, moves must also preserve the shard that lets a write survive that.
+    /// After a second loss, only the record must remain, so that the write is reported as lost.
     pub(crate) fn has_lost_write(&self, state: &State) -> bool {
         if !state.acked.is_some() || self.config.versioned {
             return false;
@@ -412,17 +415,18 @@ impl Model {
         let faults = state.cluster_state.failures + state.cluster_state.wiped;
         let margin = usize::from(self.config.moves > 0 && self.config.parity > 0 && faults == 0);
         let is_recoverable = |record: Record| {
-            let holders = drives
-                .iter()
-                .enumerate()
-                .filter(|(_, drive)| present(&drive.records).any(|stored| stored.same_as(record)));
+            let is_shard = |stored: Record| stored.same_as(record) && stored.has_shard();
+            let holders = drives.iter().enumerate();
+            let holders = holders.filter(|(_, drive)| present(&drive.records).any(is_shard));
             let shards = holders.fold(0u16, |shards, (index, drive)| match drive.shard {
                 0 => shards | 1 << index,
                 shard => shards | 1 << (DRIVES + usize::from(shard)),
             });
             shards.count_ones() as usize >= self.header(record).recommit_quorum() + margin
         };
-        !all().any(|record| record.seq() >= state.acked.seq() && is_recoverable(record))
+        !all().any(|record| {
+            record.seq() >= state.acked.seq() && (faults > 1 || is_recoverable(record))
+        })
     }
 
     /// Returns whether two different records on any drives share a sequence number.

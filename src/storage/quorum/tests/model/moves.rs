@@ -176,7 +176,8 @@ impl Model {
                 && sealed.len() >= self.geometry.read_quorum()
     }
 
-    /// Lets a lost source that has returned add the records that the row has. The rebuild restarts.
+    /// Lets a lost source that has returned add the records that the row has. It omits another only
+    /// if a read quorum lacks it and is fenced. The rebuild restarts.
     fn merge(&self, state: &State, source: usize, target: usize) -> Option<State> {
         (state.drives[target].mode == Mode::Rebuilding).then_some(())?;
         let mut next = seal(state, source)?;
@@ -190,6 +191,18 @@ impl Model {
             next.drives[target].has_capacity(record).then_some(())?;
             next.drives[target].commit(record, &self.config);
         }
+        let omits = !present(&state.drives[source].records).all(|record| is_in_row(&record));
+        if omits && !self.config.has(Mutant::MergeUnfenced) {
+            (voter_count(state) >= self.geometry.read_quorum()).then_some(())?;
+            for drive in state.members_of(state.cluster_state.row) {
+                let drive = &mut next.drives[drive];
+                if drive.mode == Mode::Voting {
+                    drive.fence = drive.fence.max(state.cluster_state.membership);
+                }
+            }
+        }
+        next.drives[target].past.is_merged = true;
+        next.drives[target].past.source = Some(state.drives[source].past.admitted);
         next.rebuild = Default::default();
         Some(next)
     }
@@ -303,6 +316,9 @@ fn admit(state: &State, drive: usize, mode: Mode) -> State {
     if drive.mode == Mode::Learner {
         (drive.mode, drive.row) = (mode, state.cluster_state.row);
         drive.fence = state.cluster_state.membership;
+    }
+    if drive.mode == Mode::Rebuilding {
+        drive.past.moved = state.cluster_state.membership;
     }
     next
 }

@@ -10,8 +10,8 @@ use types::{
 /// One drive's copy of a record.
 ///
 /// The first three bytes are its sequence number, `prev` and `created_seq`, each with four bits of
-/// epoch and four of counter. The last holds the one-based operation number and the `REENCODED` and
-/// `MARKED` flags.
+/// epoch and four of counter. The last holds the one-based operation number and the `SHARDLESS`,
+/// `REENCODED` and `MARKED` flags.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
 pub(crate) struct Record(u32);
 
@@ -20,6 +20,7 @@ pub(crate) type Records = [Record; 4];
 
 const MARKED: u32 = 1;
 const REENCODED: u32 = 0x40;
+const SHARDLESS: u32 = 0x80;
 
 impl Record {
     pub(crate) const NONE: Record = Record(0);
@@ -72,7 +73,7 @@ impl Record {
 
     /// Returns the zero-based index of the operation that wrote the record.
     pub(crate) fn op(self) -> usize {
-        usize::from((self.0 & !REENCODED).to_be_bytes()[3] >> 1).saturating_sub(1)
+        usize::from((self.0 & !REENCODED & !SHARDLESS).to_be_bytes()[3] >> 1).saturating_sub(1)
     }
 
     /// Returns the record re-encoded with more parity.
@@ -96,9 +97,23 @@ impl Record {
         })
     }
 
-    /// Compares two records, ignoring their commit marks.
+    /// Returns a copy that has no shard (decision 0027).
+    pub(crate) fn without_shard(self) -> Self {
+        Self(self.0 | SHARDLESS)
+    }
+
+    pub(crate) fn has_shard(self) -> bool {
+        self.0 & SHARDLESS == 0
+    }
+
+    /// Returns the bits that all copies of the record share.
+    fn identity(self) -> u32 {
+        self.0 & !MARKED & !SHARDLESS
+    }
+
+    /// Returns whether both are copies of one record.
     pub(crate) fn same_as(self, other: Record) -> bool {
-        self.with_mark(false) == other.with_mark(false)
+        self.identity() == other.identity()
     }
 
     /// Expands the record into a header. Unless `versioned`, it belongs to the null version.
@@ -135,7 +150,7 @@ impl Record {
             } else {
                 DataLocation::None
             },
-            data_id: DataId::from_bytes(u128::from(self.with_mark(false).0).to_be_bytes()),
+            data_id: DataId::from_bytes(u128::from(self.identity()).to_be_bytes()),
             foreign: None,
         }
     }

@@ -17,6 +17,8 @@ pub(crate) enum Violation {
     DuplicateSeq,
     /// The loss of one node would leave the key undecidable or unreadable.
     DependsOnNode,
+    /// A record is undecidable or unreadable, although at most one drive can have lost it.
+    HiddenVersion,
     /// A move leaves too few voters.
     NoQuorum,
     /// No sequence of steps completes a move.
@@ -214,6 +216,8 @@ fn check_invariants(model: &Model, state: &State) -> Option<Violation> {
         Some(Violation::LostWrite)
     } else if model.depends_on_a_node(state) {
         Some(Violation::DependsOnNode)
+    } else if model.hides_previous_version(state) {
+        Some(Violation::HiddenVersion)
     } else if model.move_breaks_quorum(state) {
         Some(Violation::NoQuorum)
     } else {

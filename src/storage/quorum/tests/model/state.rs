@@ -47,6 +47,29 @@ pub(crate) enum MovePhase {
     Admitted,
 }
 
+/// What the cluster state knows of the data that a drive's position may have lost.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
+pub(crate) struct Past {
+    /// The index of the drive's last admission.
+    pub(crate) admitted: u8,
+    /// The index at which the position was taken from a lost source.
+    pub(crate) moved: u8,
+    /// The last admission of that source, unless it has failed.
+    pub(crate) source: Option<u8>,
+    pub(crate) is_merged: bool,
+}
+
+impl Past {
+    /// Packs the value into 14 bits.
+    fn bits(self) -> u32 {
+        let source = self.source.map_or(0, |admitted| admitted + 1);
+        u32::from(self.admitted) << 10
+            | u32::from(self.moved) << 6
+            | u32::from(source) << 1
+            | u32::from(self.is_merged)
+    }
+}
+
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
 pub(crate) struct Drive {
     pub(crate) fence: u8,
@@ -60,6 +83,7 @@ pub(crate) struct Drive {
     pub(crate) role: Role,
     /// Drives with the same number, other than 0, store the same shard.
     pub(crate) shard: u8,
+    pub(crate) past: Past,
     pub(crate) records: Records,
 }
 
@@ -82,6 +106,8 @@ pub(crate) struct Responses {
     /// The version of the row that an unfenced read uses.
     pub(crate) row: u8,
     pub(crate) records: [Records; DRIVES],
+    /// The past of each rebuilding drive, if the reader is a leaseholder that knows it.
+    pub(crate) pasts: [Option<Past>; DRIVES],
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash, Default, Debug)]
@@ -284,7 +310,8 @@ impl State {
                         let node = &nodes[usize::from(message.node)];
                         let waits =
                             node.fence == message.fence && node.in_flight.same_as(message.record);
-                        let held = |record: Record| record.same_as(message.record);
+                        let held =
+                            |record: Record| record.same_as(message.record) && record.has_shard();
                         drive.fence > message.fence
                             || (!waits
                                 && drive.fence == message.fence
@@ -319,13 +346,15 @@ impl State {
             ..
         } = *drive_state;
         put(u32::from_be_bytes([rows, row, role as u8, shard]));
+        put(drive_state.past.bits());
         drive_state
             .records
             .iter()
             .for_each(|record| put(record.bits()));
         let nodes = self.nodes.iter().map(|node| &node.responses);
         for responses in nodes.chain(&self.readers).chain([&self.rebuild]) {
-            put(bit(responses.received) << 1 | bit(responses.rebuilding));
+            let past = responses.pasts[drive].map_or(0, |past| past.bits() + 1);
+            put(past << 2 | bit(responses.received) << 1 | bit(responses.rebuilding));
             responses.records[drive]
                 .iter()
                 .for_each(|record| put(record.bits()));
@@ -355,6 +384,7 @@ impl State {
             };
             for (new_index, drive) in permutation.iter().enumerate() {
                 new.records[new_index] = old.records[*drive];
+                new.pasts[new_index] = old.pasts[*drive];
             }
             new
         };

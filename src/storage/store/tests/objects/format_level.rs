@@ -18,7 +18,7 @@ use crate::fixture::{
 use crate::relocation::run_pass;
 use crate::width::{Stage, TwoWidths};
 
-struct ClusterAt(FormatLevel);
+pub(crate) struct ClusterAt(pub(crate) FormatLevel);
 
 impl BucketStateSource for ClusterAt {
     fn versioning(&self, _: BucketId, _: Epoch) -> Option<Versioning> {

@@ -18,6 +18,7 @@ mod format_level;
 mod heal_scan;
 mod heal_yield;
 mod index_cost;
+mod interrupted_writes;
 mod large_inline;
 mod lease_change;
 mod lease_moves;

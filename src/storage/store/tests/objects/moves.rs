@@ -17,6 +17,7 @@ use crate::fixture::{
     list_keys, list_request, put, put_params, quiesce, record_id, slot_of,
 };
 use crate::heal_scan::run_scan;
+use crate::lost::replace;
 use crate::uploads;
 
 const LARGE: usize = (2 << 20) + 5;
@@ -26,6 +27,7 @@ pub(crate) struct Cluster {
     pub(crate) fixture: Fixture,
     pub(crate) store: Arc<Store>,
     layout: Layout,
+    admissions: Vec<Admission>,
     index: u64,
     slots: SlotMask,
     /// The move that the methods carry out.
@@ -33,13 +35,18 @@ pub(crate) struct Cluster {
 }
 
 impl Cluster {
-    fn new(data: u8, parity: u8) -> Self {
+    pub(crate) fn new(data: u8, parity: u8) -> Self {
         let width = data + parity;
         let mut fixture = Fixture::new(width + 1, 0);
         fixture.geometry = Geometry::new(data, parity).unwrap();
         let mut layout = Layout::new(width, parity, vec![1; width.into()]);
         layout.drives.push(layout.drives[0].clone());
+        let admission = Admission {
+            epoch: 0,
+            in_quorum: true,
+        };
         let cluster = Self {
+            admissions: vec![admission; layout.drives.len()],
             store: fixture.store(1),
             fixture,
             layout,
@@ -68,13 +75,10 @@ impl Cluster {
         }
         let interrupted = timeout(Duration::from_millis(50), put(&cluster.store, name, b"1"));
         interrupted.await.unwrap_err();
-        cluster.index = 2;
-        cluster.store = cluster.fixture.store_with(cluster.index, services());
-        cluster.layout.drives[0].is_lost = true;
-        cluster.plan(&[name]);
-        cluster.step(Step::Replace);
-        cluster.report_stored();
-        cluster.store.healer().rebuild_all().await;
+        cluster.restart(services());
+        cluster.give_up_source(name);
+        // This fences the delayed commits. A heal would also discard the void record.
+        assert_eq!(cluster.damage(name).await, []);
         for drive in &missed {
             drive.clear_fault(Fault::LateCommits);
         }
@@ -89,18 +93,50 @@ impl Cluster {
         self.step(Step::FinishMerge);
     }
 
-    fn admissions(&self) -> Vec<Admission> {
-        vec![
-            Admission {
-                epoch: 0,
-                in_quorum: true
-            };
-            self.layout.drives.len()
-        ]
+    /// Returns the kinds of a key's damaged versions, without healing it.
+    pub(crate) async fn damage(&self, name: &str) -> Vec<DamageKind> {
+        let (healer, key) = (self.store.healer(), key(name));
+        let damaged = healer.damaged_versions(bucket(), &key, HealDepth::Shards);
+        let damaged = damaged.await.unwrap();
+        damaged.iter().map(|version| version.kind).collect()
+    }
+
+    /// Returns the epoch of the last change of the cluster state.
+    pub(crate) fn epoch(&self) -> Epoch {
+        Epoch::new(0, self.index)
+    }
+
+    /// Starts a new process, which is granted all leases.
+    pub(crate) fn restart(&mut self, services: StoreServices) {
+        self.index += 1;
+        self.store = self.fixture.store_with(self.index, services);
+        self.apply_to(&self.store);
+    }
+
+    /// Replaces a drive by an empty one, and admits that.
+    pub(crate) async fn replace_drive(&mut self, number: usize) {
+        replace(&self.fixture.drives[number..=number]);
+        self.index += 1;
+        self.admissions[number] = Admission {
+            epoch: self.index,
+            in_quorum: false,
+        };
+        self.apply_to(&self.store);
+        let drive = Arc::new(self.fixture.drives[number].clone());
+        let fenced = (self.store).fence_admitted_drive(drive, Epoch::new(0, self.index));
+        fenced.await.unwrap();
+    }
+
+    /// Declares the source lost, and admits the target in the slot of this key.
+    pub(crate) fn give_up_source(&mut self, name: &str) {
+        self.layout.drives[0].is_lost = true;
+        self.plan(&[name]);
+        self.step(Step::Replace);
+        self.report_stored();
     }
 
     fn apply_to(&self, store: &Store) {
-        store.apply_layout(&self.layout, &self.admissions(), || {});
+        store.apply_layout(&self.layout, &self.admissions, || {});
     }
 
     fn source(&self) -> &MemoryDrive {
@@ -115,9 +151,9 @@ impl Cluster {
         self.store.mover()
     }
 
-    fn change(&mut self, change: LayoutChange) -> Epoch {
+    pub(crate) fn change(&mut self, change: LayoutChange) -> Epoch {
         self.index += 1;
-        let (epoch, admissions) = (Epoch::new(0, self.index), &self.admissions());
+        let (epoch, admissions) = (Epoch::new(0, self.index), &self.admissions);
         self.layout
             .apply(
                 &change,
@@ -164,7 +200,7 @@ impl Cluster {
         let rows = self.slots.iter().map(|slot| RowRef {
             slot: slot.number(),
             position: self.next.position,
-            fence: self.layout.rows[slot.index()].fence,
+            fence: self.layout.rows[slot.index()].effective_fence(&self.admissions),
         });
         self.change(LayoutChange::Step(step, rows.collect()))
     }
