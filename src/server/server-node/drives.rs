@@ -27,3 +27,4 @@ pub mod sharing;
 pub mod state_init;
 pub mod status;
 pub(crate) mod store_setup;
+pub(crate) mod unreadable_index;

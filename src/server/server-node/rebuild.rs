@@ -1,11 +1,12 @@
 //! Tracks the progress of drive rebuilds, and activates drives when they are complete.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_state::ClusterState;
 use drive::{Drive, LocalDrive};
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::{BoxFuture, join_all, select};
 use maintenance::{MaintenanceStats, RebuildProgress, awaits_purge};
 use membership::NodeDriveStatus;
 use proto::admin::CheckShardFilesRequest;
@@ -18,6 +19,7 @@ use types::Slot;
 use crate::drives::activation::{activate, readmit, rebuild_target};
 use crate::drives::discovery::Topology;
 use crate::drives::state_init::{StateInitError, rebuilding_drives};
+use crate::drives::unreadable_index::discard_unreadable_blocks;
 use crate::local_node::all_drives;
 use crate::node_admin_client::NodeAdminClient;
 
@@ -38,7 +40,12 @@ pub fn run(
     admin_client: Option<NodeAdminClient>,
     mut rebuilt: watch::Receiver<()>,
 ) -> BoxFuture<'static, ()> {
-    Box::pin(async move {
+    let discards = discard_unreadable_blocks(
+        Arc::clone(&topology),
+        Arc::clone(&cluster_state),
+        Arc::clone(&store),
+    );
+    let checks = async move {
         let mut ticks = interval(CHECK_INTERVAL);
         let mut scrubs = 0;
         let mut lost = 0;
@@ -73,7 +80,8 @@ pub fn run(
                 }
             }
         }
-    })
+    };
+    Box::pin(async move { drop(select(pin!(checks), pin!(discards)).await) })
 }
 
 /// Makes all nodes check for the shard files that a local drive has lost. A node that misses the

@@ -60,8 +60,8 @@ pub use api::{
 pub use distribution::ObjectDistribution;
 pub use encryption::Secret;
 pub use engine::{
-    DamagePolicy, Limits, LocalDrive, Loss, MIN_DRIVE_BYTES, NEARLY_FULL_PERCENT, Options,
-    RebuildState, Stats, used_percent,
+    DamagePolicy, IndexRange, Limits, LocalDrive, Loss, MIN_DRIVE_BYTES, NEARLY_FULL_PERCENT,
+    Options, RebuildState, Stats, UnreadableBlocks, used_percent,
 };
 pub use failpoint::Failpoints;
 pub use files::{

@@ -17,6 +17,7 @@ mod lost;
 mod parts;
 mod pass;
 pub(crate) mod rebuild;
+pub(crate) mod redundancy;
 pub(crate) mod scan;
 mod scope;
 pub(crate) mod scrub;

@@ -1,6 +1,8 @@
 //! Readmits drives that lost data, and makes rebuilt drives count toward quorum (commit rule 10,
 //! drive admission).
 
+use std::sync::Arc;
+
 use cluster_state::{ClusterState, Command};
 use drive::{Drive, Identity, LocalDrive, RebuildState};
 use futures_util::future::BoxFuture;
@@ -50,14 +52,17 @@ pub(crate) fn readmit<'a>(
                 %path,
                 "drive has lost data; it counts toward quorum again after a rebuild"
             );
-            match cluster_state
-                .propose(Command::AdmitDrive { drive: entry })
-                .await
-            {
-                Ok(_) => {
-                    drive.record_admission();
-                    propagate_admission(topology, cluster_state, store, &identity).await;
-                }
+            let losses = drive.losses();
+            let admit = async {
+                let admitted = cluster_state.propose(Command::AdmitDrive { drive: entry });
+                admitted.await.map_err(|error| error.to_string())?;
+                let epoch = propagate_admission(topology, cluster_state, store, &identity).await;
+                // A leaseholder that has missed the admission must not read from the drive.
+                let fenced = store.fence_admitted_drive(Arc::clone(&drive) as _, epoch);
+                fenced.await.map_err(|error| error.to_string())
+            };
+            match admit.await {
+                Ok(()) => drive.record_admission(losses),
                 Err(error) => {
                     tracing::error!(%path, %error, "failed to readmit drive; will retry");
                 }

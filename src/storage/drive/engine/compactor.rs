@@ -83,6 +83,19 @@ struct Compactor {
     written_at_review: u64,
 }
 
+/// Chooses the next compaction among the runs that are newer than any damaged one, so that a
+/// lasting fault does not let them accumulate.
+fn pick_intact_runs(shared: &EngineState, runs: &[RunMeta]) -> Option<Range<usize>> {
+    let tree = shared.tree();
+    let is_damaged =
+        |meta: &RunMeta| (tree.runs.iter()).any(|run| run.meta().id == meta.id && run.is_damaged());
+    match runs.iter().position(is_damaged) {
+        // A single run would be rewritten forever, because it must keep its deletions.
+        Some(newer) => pick_compaction(runs.get(..newer)?).filter(|range| range.len() > 1),
+        None => pick_compaction(runs),
+    }
+}
+
 /// Runs until the drive closes.
 pub(super) fn run(checkpointer: &Arc<Checkpointer>, limits: &Limits) {
     let shared = &checkpointer.shared;
@@ -90,7 +103,10 @@ pub(super) fn run(checkpointer: &Arc<Checkpointer>, limits: &Limits) {
     let review_interval = limits.review_interval;
     let mut damage_retried = Instant::now();
     let memory_warning = parking_lot::Once::new();
-    let mut compactor = Compactor::default();
+    let mut compactor = Compactor {
+        salvager: Salvager::new(limits.index_retry_delay),
+        ..Compactor::default()
+    };
     let mut next_review = Instant::now() + review_interval;
     let mut reviews_left = REVIEWS_AFTER_CHANGE;
     loop {
@@ -101,6 +117,7 @@ pub(super) fn run(checkpointer: &Arc<Checkpointer>, limits: &Limits) {
         } else {
             IDLE_INTERVAL
         };
+        let tick = tick.min(compactor.salvager.time_until_due());
         let tick = Some(tick.min(orphans.time_until_due()));
         shared.tasks.wait(tick, |tasks| {
             tasks.stop || tasks.compaction_due || !tasks.obsolete_files.is_empty()
@@ -115,7 +132,7 @@ pub(super) fn run(checkpointer: &Arc<Checkpointer>, limits: &Limits) {
             reviews_left -= 1;
         }
         let compaction_due = shared.tasks.with_state(|tasks| {
-            tasks.compaction_due |= compactor.salvager.is_due();
+            tasks.compaction_due |= compactor.salvager.time_until_due().is_zero();
             tasks.compacting = tasks.compaction_due;
             std::mem::take(&mut tasks.compaction_due)
         });
@@ -240,10 +257,11 @@ impl Compactor {
         if checkpointer.shared.is_standalone() {
             self.repair_runs(checkpointer);
         }
-        if !checkpointer.shared.keeps_damage() {
-            self.salvager.salvage(checkpointer);
+        if !checkpointer.shared.keeps_damage() && self.salvager.salvage(checkpointer) {
+            self.damaged.clear();
+            self.unmergeable.clear();
         }
-        // While a block awaits its retry, these would fail on it and mark their inputs as damaged.
+        // These would fail on an unreadable block, so they give a brief fault the time to end.
         if !self.salvager.is_waiting() {
             self.compact_index(checkpointer);
             self.collect_segments(checkpointer);
@@ -292,7 +310,8 @@ impl Compactor {
             let merges_all = std::mem::take(&mut self.garbage.deletions_settled)
                 && self.can_merge_all(&checkpointer.shared, &runs);
             let all = merges_all.then_some(0..runs.len());
-            let Some(range) = all.or_else(|| pick_compaction(&runs)) else {
+            let pick = || pick_intact_runs(&checkpointer.shared, &runs);
+            let Some(range) = all.or_else(pick) else {
                 return;
             };
             let run_ids = |range: &Range<usize>| -> Vec<u64> {

@@ -536,7 +536,7 @@ fn damaged_index_block_is_discarded_and_rebuilt() {
         }
         assert!((1..600).contains(&lost), "{lost} in one block");
         assert!(drive.set_rebuild_state(RebuildState::InSync).await.is_err());
-        drive.record_admission();
+        drive.record_admission(drive.losses());
         drive.set_rebuild_state(RebuildState::InSync).await.unwrap();
     });
     drop(drive);

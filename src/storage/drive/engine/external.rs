@@ -229,7 +229,7 @@ pub(super) fn verify(shared: &EngineState) -> Result<(), Error> {
         run_job(shared, |reply_tx| {
             Job::SetRebuildState(RebuildState::Rebuilding, reply_tx)
         })?;
-        kv.record_admission();
+        kv.record_admission(kv.losses());
         // The engine starts again at a lower position, which must not look like an old copy.
         position = Some(0);
         run_job(shared, |reply_tx| {

@@ -28,7 +28,10 @@ pub(super) struct Health {
     logged_full: AtomicBool,
     logged_nearly_full: AtomicBool,
     rebuild_state: AtomicU8,
-    lost_records: AtomicBool,
+    /// How often records were discarded as damaged, and how many of those times precede an
+    /// admission.
+    losses: AtomicU32,
+    admitted_losses: AtomicU32,
     hung: AtomicBool,
     timeouts: AtomicU32,
     max_timeouts: u32,
@@ -46,7 +49,8 @@ impl Health {
             logged_full: AtomicBool::new(false),
             logged_nearly_full: AtomicBool::new(false),
             rebuild_state: AtomicU8::new(rebuild_state.code()),
-            lost_records: AtomicBool::new(false),
+            losses: AtomicU32::new(0),
+            admitted_losses: AtomicU32::new(0),
             hung: AtomicBool::new(false),
             timeouts: AtomicU32::new(0),
             max_timeouts,
@@ -166,12 +170,22 @@ impl Health {
 
     /// Returns whether records were discarded as damaged since the last rebuild started.
     pub(super) fn has_lost_records(&self) -> bool {
-        self.lost_records.load(Ordering::SeqCst)
+        self.losses() > self.admitted_losses.load(Ordering::SeqCst)
     }
 
-    /// Sets the flag that [`Self::has_lost_records`] returns.
-    pub(super) fn set_lost_records(&self, lost: bool) {
-        self.lost_records.store(lost, Ordering::SeqCst);
+    /// Returns how often records were discarded as damaged.
+    pub(super) fn losses(&self) -> u32 {
+        self.losses.load(Ordering::SeqCst)
+    }
+
+    /// Records that records are about to be discarded.
+    pub(super) fn count_loss(&self) {
+        self.losses.fetch_add(1, Ordering::SeqCst);
+    }
+
+    /// Records an admission that began after this many [`Self::losses`].
+    pub(super) fn record_admission(&self, losses: u32) {
+        self.admitted_losses.fetch_max(losses, Ordering::SeqCst);
     }
 
     /// Resets the count of consecutive timeouts.

@@ -13,7 +13,7 @@ use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
-use types::{DataId, Epoch, SlotMask};
+use types::{DataId, Epoch, SequenceNumber, SlotMask};
 
 use super::checkpoint::Checkpointer;
 use super::committer::Committer;
@@ -23,6 +23,7 @@ use super::open::open;
 use super::options::{Limits, Options};
 use super::pins::PinnedFiles;
 use super::queue::{Force, Job, ReplySender};
+use super::salvage::UnreadableBlocks;
 use super::segment::{MAX_ENTRY_LEN, TARGET_SPARES};
 use super::shared::{EngineState, TaskState};
 use super::stats::{Counters, Stats};
@@ -31,7 +32,7 @@ use super::{compactor, external, flusher, salvage, usage, verifier};
 use crate::api::{
     Commit, CommitAck, Discard, Drive, DriveFuture, DriveRecords, Error, Identity, MetaWrite,
     RecordsRequest, Scan, ScanPage, ShardRead, ShardReader, ShardStager, StageRequest, Status,
-    WatermarkUpdate,
+    VersionSelector, WatermarkUpdate,
 };
 use crate::files::{StagingQueue, Workers};
 use crate::format_level::FormatLevel;
@@ -296,15 +297,39 @@ impl LocalDrive {
 
     /// Returns whether damaged index blocks were discarded since the drive was opened or admitted.
     ///
-    /// A running rebuild may already have counted the lost records, so it cannot complete.
+    /// A running rebuild may already have counted the lost records, so it cannot complete. Fenced
+    /// reads fail meanwhile, because a leaseholder would take the loss as proof of absence.
     pub fn has_lost_records(&self) -> bool {
         self.shared.health.has_lost_records()
     }
 
-    /// Records that the drive was admitted for a new rebuild, which clears
+    /// Returns how often damaged index blocks were discarded since the drive was opened.
+    pub fn losses(&self) -> u32 {
+        self.shared.health.losses()
+    }
+
+    /// Records that the drive was admitted and fenced for a new rebuild. `losses` is the value of
+    /// [`Self::losses`] before the admission. Unless that has grown, this clears
     /// [`Self::has_lost_records`].
-    pub fn record_admission(&self) {
-        self.shared.health.set_lost_records(false);
+    pub fn record_admission(&self, losses: u32) {
+        self.shared.health.record_admission(losses);
+    }
+
+    /// Returns the index blocks that the disk has failed to read for a minute or more. The drive
+    /// keeps and retries them until [`Self::permit_discard`].
+    pub fn unreadable_blocks(&self) -> Option<UnreadableBlocks> {
+        let in_kv = || self.shared.kv_engine()?.unreadable_blocks();
+        self.shared.pending_discard.blocks().or_else(in_kv)
+    }
+
+    /// Lets the drive discard these blocks if they are still unreadable, and then be rebuilt. The
+    /// caller must just have verified that other drives have all data in their key ranges.
+    pub fn permit_discard(&self, blocks: &UnreadableBlocks) {
+        if self.shared.pending_discard.permit(blocks) {
+            (self.shared.tasks).update(|tasks| tasks.compaction_due = true);
+        } else if let Some(kv) = self.shared.kv_engine() {
+            kv.permit_discard(blocks);
+        }
     }
 
     /// Tests that the drive is writable by writing and syncing one batch. This also makes pending
@@ -703,6 +728,9 @@ impl ReadHandle {
     }
 }
 
+/// Why fenced reads fail while [`LocalDrive::has_lost_records`] holds.
+const NOT_READMITTED: &str = "the drive has lost records, and has not been admitted again yet";
+
 fn ready_error<T: Send + 'static>(error: Error) -> DriveFuture<T> {
     Box::pin(ready(Err(error)))
 }
@@ -748,13 +776,24 @@ impl Drive for LocalDrive {
         if fence.epoch < stored {
             return ready_error(Error::Fenced { stored });
         }
-        if fence.epoch == stored {
-            return reader.read_records(request);
-        }
-        let raised = self.submit_write(|reply_tx| Job::RaiseFence(fence, reply_tx));
+        let raised = (fence.epoch > stored)
+            .then(|| self.submit_write(|reply_tx| Job::RaiseFence(fence, reply_tx)));
+        // A request that only raises the fence is needed for the admission.
+        let is_evidence = request.selector != VersionSelector::CreatedAt(SequenceNumber::ZERO);
+        let shared = Arc::clone(&self.shared);
+        let records = match raised {
+            None => reader.read_records(request),
+            Some(raised) => Box::pin(async move {
+                raised.await?;
+                reader.read_records(request).await
+            }),
+        };
         Box::pin(async move {
-            raised.await?;
-            reader.read_records(request).await
+            let records = records.await?;
+            if is_evidence && shared.health.has_lost_records() {
+                return Err(Error::Offline(Arc::from(NOT_READMITTED)));
+            }
+            Ok(records)
         })
     }
 

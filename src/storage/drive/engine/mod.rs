@@ -67,6 +67,8 @@ mod sweep;
 #[cfg(test)]
 mod tests;
 mod tree;
+#[cfg(test)]
+mod unreadable_index_tests;
 mod usage;
 mod verifier;
 mod watermarks;
@@ -75,5 +77,6 @@ pub use entry::RebuildState;
 pub use local::LocalDrive;
 pub use loss::Loss;
 pub use options::{DamagePolicy, Limits, Options};
+pub use salvage::{IndexRange, UnreadableBlocks};
 pub use sizing::MIN_DRIVE_BYTES;
 pub use stats::{NEARLY_FULL_PERCENT, Stats, used_percent};

@@ -643,6 +643,7 @@ impl RecoveryState {
             predecessor_position: AtomicU64::new(0),
             peers: Mutex::new(*self.watermarks.peers()),
             obsolete_files: Mutex::default(),
+            pending_discard: Default::default(),
             pins: FilePins::default(),
             log_loss_reported: Once::new(),
             file_loss_reported: Once::new(),

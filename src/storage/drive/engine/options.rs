@@ -57,6 +57,8 @@ pub struct Limits {
     pub max_segment_len: u64,
     /// Time between two reviews of the garbage in the log and the index.
     pub review_interval: Duration,
+    /// Time after which an index block that the disk failed to read is read again.
+    pub index_retry_delay: Duration,
 }
 
 impl Limits {
@@ -112,6 +114,7 @@ impl Default for Limits {
             queued_frame_bytes: 8 << 20,
             max_segment_len: MAX_SEGMENT_LEN,
             review_interval: Duration::from_secs(10),
+            index_retry_delay: Duration::from_secs(60),
         }
     }
 }

@@ -67,6 +67,8 @@ pub(super) struct EngineState {
     pub(super) prune_backlog: Mutex<super::prefetch::PruneBacklog>,
     /// The drive's health.
     pub(super) health: Health,
+    /// The index blocks that stay unreadable.
+    pub(super) pending_discard: super::salvage::PendingDiscard,
     /// Pending work for the background threads.
     pub(super) tasks: BackgroundTasks,
     /// Counters.

@@ -134,13 +134,17 @@ pub(crate) fn copy_run(run: &Run, mut writer: RunWriter) -> Result<RunMeta, Erro
 ///
 /// A lost block may have contained deletions. All keys in its range that exist in `older_runs`
 /// (newest first) are therefore deleted, so that none reappears.
+///
+/// Fails with the error of a block unless `may_discard` holds for that and the block's first key.
 pub(crate) fn salvage(
     run: &Run,
     older_runs: &[Arc<Run>],
     mut writer: RunWriter,
+    may_discard: &dyn Fn(&[u8], &Error) -> bool,
 ) -> Result<RunMeta, Error> {
     run.for_each_salvageable(|item| match item {
         SalvageItem::Entry(key, value) => writer.add(key, value),
+        SalvageItem::Gap(from, _, error) if !may_discard(from, &error) => Err(error),
         SalvageItem::Gap(from, end, _) => write_deletions(older_runs, from, end, &mut writer),
     })?;
     writer.finish()

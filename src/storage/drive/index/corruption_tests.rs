@@ -189,7 +189,8 @@ fn keys_lost_by_salvage(older: &[Vec<u8>], newer: &[Vec<u8>], offset: u64) -> Ve
     file.unwrap().write_all_at(&[0; 16], offset).unwrap();
     let path = dir.path(RunId(3));
     let writer = RunWriter::create(&path, RunId(3), &test_run_keys(), 100).unwrap();
-    let salvaged = open_run(&path, &salvage(&damaged, &older_runs, writer).unwrap()).unwrap();
+    let meta = salvage(&damaged, &older_runs, writer, &|_, _| true).unwrap();
+    let salvaged = open_run(&path, &meta).unwrap();
     let mut merge = MergeIter::new([], [&salvaged, &older_runs[0]], &[], ReadMode::Scan).unwrap();
     let mut lost = older.to_vec();
     while let Some((key, _)) = merge.next().unwrap() {

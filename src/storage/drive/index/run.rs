@@ -25,8 +25,8 @@ use crate::os_error::{UNREADABLE, from_errno, from_io, from_io_read, is_unreadab
 use crate::record_key::RecordKey;
 
 const MAGIC: [u8; 8] = *b"sarsenr1";
-/// How often an unreadable block is tried before it is considered lost.
-const MAX_READ_ATTEMPTS: usize = 5;
+/// How many failed block reads one pass over a run repeats.
+const MAX_READ_RETRIES: usize = 4;
 /// Delay between attempts to read a block.
 const READ_RETRY_DELAY: Duration = Duration::from_millis(200);
 
@@ -259,6 +259,8 @@ pub(crate) struct Run {
     cache: Arc<BlockCache>,
     /// Whether a damaged block has been found since the run was opened.
     damaged: AtomicBool,
+    #[cfg(test)]
+    failing_blocks: AtomicU64,
     blocks_visited: AtomicU64,
 }
 
@@ -333,6 +335,8 @@ impl Run {
             filter,
             cache,
             damaged: AtomicBool::new(false),
+            #[cfg(test)]
+            failing_blocks: AtomicU64::new(0),
             blocks_visited: AtomicU64::new(0),
         };
         run.cache.add_run(run.memory_usage());
@@ -403,14 +407,20 @@ impl Run {
 
     /// Returns the key ranges of the blocks that have no intact copy.
     pub(crate) fn damaged_ranges(&self) -> Result<Vec<KeyRange>, Error> {
-        let mut ranges = Vec::new();
+        Ok(self.gaps()?.into_iter().map(|(range, _)| range).collect())
+    }
+
+    /// Returns the key range and the error of each block that has no intact copy.
+    pub(crate) fn gaps(&self) -> Result<Vec<(KeyRange, Error)>, Error> {
+        let mut gaps = Vec::new();
         self.for_each_salvageable(|item| {
-            if let SalvageItem::Gap(from, end, _) = item {
-                ranges.push((Bound::Included(from.to_vec()), end.map(<[u8]>::to_vec)));
+            if let SalvageItem::Gap(from, end, error) = item {
+                let range = (Bound::Included(from.to_vec()), end.map(<[u8]>::to_vec));
+                gaps.push((range, error));
             }
             Ok(())
         })?;
-        Ok(ranges)
+        Ok(gaps)
     }
 
     /// Returns whether an intact block has a value or a deletion for `key`.
@@ -425,19 +435,23 @@ impl Run {
         self.copies.files = vec![crate::os_error::tests::unreadable_file()];
     }
 
-    /// Visits the entries of each readable block and the key range of each damaged one. Read errors
-    /// are retried first, because the caller may discard the range.
+    /// Makes reads of the first `blocks` blocks fail like a bad sector.
+    #[cfg(test)]
+    pub(crate) fn fail_reads(&self, blocks: usize) {
+        self.failing_blocks.store(blocks as u64, Ordering::Relaxed);
+    }
+
+    /// Visits the entries of each readable block and the key range of each damaged one. The first
+    /// read errors are retried, because the caller may discard the range.
     pub(super) fn for_each_salvageable(
         &self,
         mut visit: impl FnMut(SalvageItem<'_>) -> Result<(), Error>,
     ) -> Result<(), Error> {
         let mut bytes = Vec::new();
+        let mut retries = 0..MAX_READ_RETRIES;
         for block in 0..self.index.blocks() {
             let mut read = self.read_block(block, &mut bytes, ReadMode::Scan);
-            for _ in 1..MAX_READ_ATTEMPTS {
-                if read != Err(UNREADABLE) {
-                    break;
-                }
+            while read == Err(UNREADABLE) && retries.next().is_some() {
                 thread::sleep(READ_RETRY_DELAY);
                 read = self.read_block(block, &mut bytes, ReadMode::Scan);
             }
@@ -544,6 +558,10 @@ impl Run {
             return Err(Error::Corrupt("index file has no such block"));
         };
         let read = self.copies.read(|file| {
+            #[cfg(test)]
+            if (block as u64) < self.failing_blocks.load(Ordering::Relaxed) {
+                return Err(UNREADABLE);
+            }
             buffer.resize(usize::try_from(to - from).unwrap_or(usize::MAX), 0);
             match mode {
                 ReadMode::NonBlocking => read_cached(file, buffer, *from).ok_or(Error::Timeout)?,

@@ -112,6 +112,13 @@ impl Row {
         self.select(|state, member| state == PositionState::Serving && member.is_voting())
     }
 
+    /// Returns whether a drive holds a position, or may have shards that its successor lacks.
+    pub(crate) fn depends_on(&self, drive: u16) -> bool {
+        let mut unmerged = (self.handovers.values()).filter(|handover| !handover.is_merged);
+        self.position_of(drive).is_some()
+            || unmerged.any(|handover| handover.sources.contains(&drive))
+    }
+
     pub(crate) fn position_of(&self, drive: u16) -> Option<usize> {
         self.members
             .iter()

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use drive::{KeySpace, RecordKey};
+use drive::{IndexRange, KeySpace, RecordKey};
 use futures_util::future::{BoxFuture, select, select_all};
 use layout::PositionState;
 use proto::Convert;
@@ -16,6 +16,7 @@ use crate::heal::HealMode;
 use crate::heal::damage::damaged_versions;
 use crate::heal::forward::{heal_on_leaseholder, heal_tracked};
 use crate::heal::rebuild::{Rebuild, verified_drives};
+use crate::heal::redundancy::is_redundant;
 use crate::heal::scan::HealScan;
 use crate::heal::scrub::Scrub;
 use crate::protocol::codec::decode_response;
@@ -133,6 +134,19 @@ impl<'a> Healer<'a> {
         Box::pin(async move {
             let (loc, set) = self.store.locate_object(bucket, key).await?;
             heal_on_leaseholder(&set, &loc, depth, HealMode::DryRun).await
+        })
+    }
+
+    /// Returns whether a drive can lose these ranges of its index: in each of its rows, all other
+    /// drives count toward quorum and have a shard of every version in them. Heals those versions.
+    pub fn is_redundant(self, drive: u16, ranges: &'a [IndexRange]) -> BoxFuture<'a, bool> {
+        Box::pin(async move {
+            for namespace in self.store.namespaces.all() {
+                if !is_redundant(&namespace, drive, ranges).await {
+                    return false;
+                }
+            }
+            true
         })
     }
 

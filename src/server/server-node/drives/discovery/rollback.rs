@@ -87,7 +87,7 @@ pub(crate) fn accept_stale_drive(drive: &LocalDrive) -> BoxFuture<'_, Result<(),
     Box::pin(async move {
         let position = drive.log_positions().0.saturating_add(POSITION_JUMP);
         drive.advance_log_past(position).await?;
-        drive.record_admission();
+        drive.record_admission(drive.losses());
         drive.set_rebuild_state(RebuildState::InSync).await
     })
 }

@@ -38,6 +38,7 @@ mod parity;
 mod queue;
 mod races;
 mod rebuild;
+mod redundancy;
 mod reencode;
 mod relocation;
 mod relocation_space;
