@@ -3,12 +3,15 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use drive::{DriveRecord, InlineFrames, Record, RecordKey};
+use drive::{DriveRecord, InlineFrames, Record, RecordKey, RecordsRequest, VersionSelector};
 use erasure::{FRAME_HEADER_LEN, FrameId, ShardKey};
 use futures_util::future::join_all;
 use futures_util::stream::{self, FuturesUnordered, StreamExt, TryStreamExt};
 use quorum::{DriveMask, ShardHealth};
-use types::{DataLocation, RecordHeader, RecordKind, SequenceNumber, Slot, WriteSet};
+use types::{
+    DataId, DataLocation, Epoch, ObjectKey, RecordHeader, RecordKind, SequenceNumber, Slot,
+    WriteSet,
+};
 
 use crate::commit::CommitPayload;
 use crate::commit::enqueue::EntrySource;
@@ -69,6 +72,7 @@ pub(crate) async fn recommit(
         check_extents_readable(set, &key_ref, header).await?;
     }
     if header.location == DataLocation::Parts {
+        stage_replaced_parts(set, &key_ref, header).await?;
         // The record goes to all drives, but parts stay where they were committed. Heal fills the
         // gaps.
         set.heal_queue.push(record_key, slot, HealDepth::Records);
@@ -112,6 +116,67 @@ pub(crate) async fn check_extents_readable(
         .buffer_unordered(PART_CHECK_CONCURRENCY)
         .try_collect()
         .await
+}
+
+/// Stages the files of the parts of a multipart version that were uploaded again, for its commit to
+/// adopt.
+///
+/// Once the newer part is marked committed, a drive that lacks the version's record deletes the
+/// older file. That can happen between [`check_extents_readable`] and the commit.
+async fn stage_replaced_parts(
+    set: &Arc<ErasureSet>,
+    key_ref: &KeyRef,
+    header: &RecordHeader,
+) -> Result<(), Error> {
+    let record = fetch_record(set, &key_ref.record_key, key_ref.slot, header).await?;
+    let metadata = ObjectMetadata::decode(&record.metadata)?;
+    let key = str::from_utf8(key_ref.record_key.key()).ok();
+    let key = key.and_then(|key| ObjectKey::parse(key).ok());
+    let Some((key, upload)) = key.zip(metadata.upload) else {
+        return Ok(());
+    };
+    let stage = |extent: Extent| {
+        let part = RecordKey::part(key_ref.record_key.bucket(), &key, upload, extent.number);
+        async move {
+            if is_part_replaced(set, Arc::new(part), extent.data).await? {
+                let all = DriveMask::all(set.len());
+                rebuild_shard_files(set, key_ref, &extent, all, all, None).await?;
+            }
+            Ok(())
+        }
+    };
+    let mut extents = metadata.extents;
+    extents.retain(|extent| extent.data_location == DataLocation::File);
+    let staged = stream::iter(extents).map(stage);
+    staged
+        .buffer_unordered(PART_CHECK_CONCURRENCY)
+        .try_collect()
+        .await
+}
+
+/// Returns whether the newest record of a part has other data than `data`.
+async fn is_part_replaced(
+    set: &ErasureSet,
+    part: Arc<RecordKey>,
+    data: DataId,
+) -> Result<bool, Error> {
+    let request = RecordsRequest {
+        raise_fence: None,
+        slot: set.slot,
+        record_key: part,
+        selector: VersionSelector::Latest,
+        frames: InlineFrames::Small,
+        membership: Epoch::default(),
+    };
+    // A committed record is on a majority, so the slowest drives need not respond.
+    let is_enough = |responses: &DriveResponses| {
+        (responses.votes.voters().len() >= set.standard.read_quorum()).then_some(())
+    };
+    let order = Vec::from_iter(0..set.len());
+    let query = set.query_drives(&request, &order, set.len(), is_enough);
+    let ((), responses) = query.await?;
+    let newest = responses.votes.headers().max_by_key(|header| header.seq);
+    Ok(newest.is_some_and(|header| header.data_id != data))
 }
 
 /// Reads a full record from any drive that has an intact copy.

@@ -5,15 +5,15 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use drive::{
-    Commit, CommitAck, Discard, Drive, DriveFuture, DriveRecords, Fault, Identity, MemoryDrive,
-    MetaWrite, RecordsRequest, Scan, ScanPage, ShardReader, ShardStager, StageRequest, Status,
-    WatermarkUpdate,
+    Commit, CommitAck, CommitWatermark, Discard, Drive, DriveFuture, DriveRecords, Fault, Identity,
+    InlineFrames, MemoryDrive, MetaWrite, RecordKey, RecordsRequest, Scan, ScanPage, ShardReader,
+    ShardStager, StageRequest, Status, VersionSelector, WatermarkUpdate,
 };
 use store::{Error, HealDepth, Part, Store, StoreServices};
-use types::{DataId, SequenceNumber};
+use types::{DataId, Epoch, SequenceNumber};
 
 use crate::fixture::{
-    Config, Fixture, bucket, content, delete, get, grant, headers, key, put, quiesce,
+    Config, Fixture, bucket, content, delete, get, grant, headers, key, put, quiesce, slot_of,
 };
 use crate::heal_scan::run_scan;
 use crate::uploads::{abort, complete, create, etag, files, now, part, parts, try_part, upload};
@@ -352,6 +352,78 @@ async fn recovery_keeps_the_files_of_parts_once_a_completion_has_started() {
         }
         run_scan(&store, HealDepth::Records).await;
         assert!(get(&store, "k").await == Ok(content(3_000, 1)));
+    }
+}
+
+/// The drives learn that a repeated part has committed while the object is being recovered.
+#[tokio::test(start_paused = true)]
+async fn recovered_completion_keeps_a_part_that_is_replaced_meanwhile() {
+    let case = Case::new().await;
+    let (store, _) = crashing_store(&case.fixture, 2, 4, &[3]);
+    let result = complete(&store, "k", case.id, case.selected.clone());
+    let _ = tokio::time::timeout(std::time::Duration::from_secs(30), result).await;
+    assert_eq!(headers(&case.fixture.drives[3], "k").await.len(), 2);
+    // This leaves what the recovery of an interrupted part does while the last drive is offline.
+    let mut others = Fixture::new(2, 2);
+    others.drives[..3].clone_from_slice(&case.fixture.drives[..3]);
+    let (store, budget) = crashing_store(&others, 3, usize::MAX, &[]);
+    part(&store, "k", case.id, 1, b"redo").await;
+    budget.store(0, Ordering::Relaxed);
+
+    let (store, name) = (case.fixture.store(4), key("k"));
+    let lacking = &case.fixture.drives[..3];
+    (lacking.iter()).for_each(|drive| drive.inject_fault(Fault::LateCommits));
+    let mark_part = async {
+        tokio::time::sleep(std::time::Duration::from_millis(100)).await;
+        for drive in lacking {
+            let mut update = WatermarkUpdate::default();
+            update.watermarks.push(CommitWatermark {
+                slot: slot_of("k"),
+                epoch: Epoch::new(0, 3),
+                committed: u64::MAX,
+                complete: 0,
+            });
+            drive.mark_committed(update);
+            let batch = MetaWrite {
+                key: Bytes::from_static(b"batch"),
+                value: None,
+            };
+            drive.meta_write(vec![batch]).await.unwrap();
+            assert!(!drive.files().contains(&case.selected[0].extent.data));
+        }
+        (lacking.iter()).for_each(|drive| drive.clear_fault(Fault::LateCommits));
+    };
+    let heal = store.healer().heal(bucket(), &name, HealDepth::Records);
+    let (report, ()) = tokio::join!(heal, mark_part);
+    assert_eq!(report.unwrap().lost, 0);
+    assert!(get(&store, "k").await == Ok(case.content));
+}
+
+/// Leftover parts would count toward the bucket's usage.
+#[tokio::test(start_paused = true)]
+async fn parts_are_removed_while_a_drive_is_offline() {
+    for is_aborted in [false, true] {
+        let case = Case::new().await;
+        let store = case.fixture.store(2);
+        case.fixture.drives[3].inject_fault(Fault::Offline);
+        if is_aborted {
+            abort(&store, "k", case.id).await.unwrap();
+        } else {
+            let selected = case.selected.clone();
+            complete(&store, "k", case.id, selected).await.unwrap();
+        }
+        quiesce().await;
+        for (drive, number) in case.fixture.drives[..3].iter().zip(1..) {
+            let records = drive.read_records(RecordsRequest {
+                raise_fence: None,
+                slot: slot_of("k"),
+                record_key: Arc::new(RecordKey::part(bucket(), &key("k"), case.id, number)),
+                selector: VersionSelector::All,
+                frames: InlineFrames::Small,
+                membership: Epoch::default(),
+            });
+            assert!(records.await.unwrap().is_empty(), "aborted: {is_aborted}");
+        }
     }
 }
 
