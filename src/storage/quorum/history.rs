@@ -95,6 +95,22 @@ impl History {
         self.prev = None;
     }
 
+    /// Returns the gaps in the chain of versions, each as the `created_seq` of the version below it
+    /// and of the one that has been replaced or collected.
+    ///
+    /// No committed version was created between the two, but no record is left to exclude one. The
+    /// history must be complete.
+    pub fn gaps(&self) -> BTreeSet<(SequenceNumber, SequenceNumber)> {
+        let headers = || self.versions.iter().map(|version| &version.header);
+        let known = BTreeSet::from_iter(headers().map(|header| header.created_seq));
+        let missing = headers().map(predecessor);
+        let missing = missing.filter(|seq| *seq != SequenceNumber::ZERO && !known.contains(seq));
+        let below = |seq| known.range(..seq).next_back().copied();
+        missing
+            .map(|seq| (below(seq).unwrap_or(SequenceNumber::ZERO), seq))
+            .collect()
+    }
+
     /// Returns the `prev` for the first record of a new version: the newest decided `created_seq`,
     /// or [`SequenceNumber::ZERO`] if there is none.
     ///

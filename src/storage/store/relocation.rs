@@ -299,8 +299,18 @@ impl<'a> RelocationSide<'a> {
         }
     }
 
-    /// Voids all unseen versions created after `created_seq`. Does nothing if all drives responded.
+    /// Voids all unseen versions created after `created_seq`, and the interrupted writes that older
+    /// versions no longer exclude. Does nothing if all drives responded without such a write.
     pub(crate) async fn write_barrier(&self, created_seq: SequenceNumber) -> Result<(), Error> {
+        let history = &self.recovered.history;
+        if !self.all_responded || !history.void.is_empty() {
+            for (prev, missing) in history.gaps() {
+                let (version, now) = (VersionId::Versioned(missing), Timestamp::from_millis(0));
+                let kind = RecordKind::Tombstone;
+                self.commit(self.set.shardless_header(kind, version, missing, prev, now))
+                    .await?;
+            }
+        }
         if !self.all_responded {
             // A version with its own ID voids all versions created between its predecessor and
             // itself.

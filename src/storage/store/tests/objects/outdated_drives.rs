@@ -9,7 +9,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
 use drive::Fault;
-use proptest::prelude::{Just, ProptestConfig, Strategy, any, prop_oneof, proptest};
+use proptest::prelude::{Just, ProptestConfig, Strategy, prop_oneof, proptest};
 use proptest::{collection, option, sample};
 use store::{
     DeleteOutput, DeleteParams, Error, ForeignVersion, HealDepth, ListedVersion, Preconditions,
@@ -425,6 +425,32 @@ async fn interrupted_write_does_not_replace_a_key_after_a_cancelled_change_of_wi
     run_case(Case::new(2, 1), &[old, relocating, reversed]).await;
 }
 
+/// The first null version skips the interrupted delete marker, and is then replaced.
+#[tokio::test(start_paused = true)]
+async fn interrupted_write_does_not_return_in_the_set_that_its_key_has_left() {
+    let [versioned, null] = [Versioning::Enabled, Versioning::Suspended].map(Operation::Put);
+    let offline =
+        |drive_index, operation| step(operation, (drive_index, Fault::Offline), Stop::Marked);
+    for relocate in [
+        offline(0, Operation::Relocate),
+        healthy(Operation::Relocate, Stop::Marked),
+    ] {
+        let old = vec![
+            healthy(versioned, Stop::Marked),
+            healthy(Operation::Delete(Versioning::Enabled), Stop::During(1)),
+            offline(0, null),
+            offline(0, versioned),
+            offline(0, null),
+        ];
+        let relocating = vec![
+            relocate,
+            offline(1, Operation::List),
+            offline(2, Operation::List),
+        ];
+        run_case(Case::new(2, 1), &[old, relocating]).await;
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn interrupted_deletion_does_not_make_a_partial_copy_the_owner() {
     for (writes, stages) in (1..10).flat_map(|writes| [(writes, 2), (writes, 3)]) {
@@ -486,22 +512,9 @@ proptest! {
     #[test]
     fn outdated_records_do_not_return_in_a_change_of_width(
         parity in 1..=2_u8,
-        reuses_ids in any::<bool>(),
         stages in collection::vec(collection::vec(arb_outage(), 0..6), 2..=3),
     ) {
-        let mut stages = Vec::from_iter(stages.iter().map(|outages| outages.concat()));
-        // Reusing a version ID can revive an interrupted write in the set that the key has left,
-        // and listings show that until the next pass (docs/known-issues.md).
-        for (number, step) in (0..).zip(stages.iter_mut().flatten()) {
-            step.operation = match (reuses_ids, step.operation) {
-                (true, Operation::List) => Operation::Read,
-                (false, Operation::Put(_)) => Operation::Put(Versioning::Enabled),
-                (false, Operation::Delete(_)) => Operation::Delete(Versioning::Enabled),
-                (false, Operation::Import(_)) => Operation::Import(number),
-                (false, Operation::Read) => Operation::List,
-                (_, operation) => operation,
-            };
-        }
+        let stages = Vec::from_iter(stages.iter().map(|outages| outages.concat()));
         in_paused_time(run_case(Case::new(2, parity), &stages));
     }
 }
