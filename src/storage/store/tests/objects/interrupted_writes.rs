@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use drive::{Fault, FormatLevel};
 use layout::LayoutChange;
+use quorum::ProtocolRule;
 use store::{DamageKind, HealDepth, StoreServices};
 use tokio::time::timeout;
 
@@ -51,8 +52,8 @@ async fn overwrite(cluster: &mut Cluster, len: usize, missed: &[usize]) -> bool 
 }
 
 async fn assert_previous_version(cluster: &Cluster) {
-    assert_eq!(get(&cluster.store, "k").await.unwrap(), b"previous");
     assert_eq!(cluster.damage("k").await, []);
+    assert_eq!(get(&cluster.store, "k").await.unwrap(), b"previous");
 }
 
 /// Counterexamples 29 and 30.
@@ -74,6 +75,20 @@ async fn returning_source_proves_an_interrupted_write_void() {
             assert_eq!(headers(drive, "k").await.len(), 1);
         }
     }
+}
+
+#[test]
+#[should_panic(expected = "left: [Lost]")]
+fn copy_before_the_merge_is_caught() {
+    quorum::disable_rule(ProtocolRule::PresumeAfterMerge);
+    returning_source_proves_an_interrupted_write_void();
+}
+
+#[test]
+#[should_panic(expected = "left: [Undecidable]")]
+fn ignoring_a_witness_is_caught() {
+    quorum::disable_rule(ProtocolRule::WitnessesCount);
+    drive_that_was_admitted_before_a_write_proves_it_void();
 }
 
 /// Counterexample 29.
