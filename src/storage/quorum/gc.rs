@@ -103,6 +103,7 @@ pub fn discardable_records(
         let shares_data =
             |other: &RecordHeader| other.data_id == record.data_id && !history.void.contains(other);
         record.adds_shards()
+            && !is_rule_disabled(ProtocolRule::DiscardRefutedRecords)
             && never_committed(responses, VersionSelector::All, record)
             && !responses.headers().any(shares_data)
     };

@@ -33,6 +33,12 @@ pub enum ProtocolRule {
     WitnessesCount,
     /// A presumed record is not copied to a position whose source may return (counterexample 30).
     PresumeAfterMerge,
+    /// A record that enough drives deny is discarded at once (counterexample 31).
+    DiscardRefutedRecords,
+    /// A key that leaves a set gets a tombstone for each gap in its chain of versions.
+    CloseGapsOnRelocation,
+    /// The recovery of a multipart version first stages the parts that were uploaded again.
+    StageReplacedParts,
     /// A failed write does not count toward the write quorum.
     CountOnlySuccesses,
     /// A drive that does not respond is not a vote for "absent".

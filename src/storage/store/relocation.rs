@@ -303,7 +303,8 @@ impl<'a> RelocationSide<'a> {
     /// versions no longer exclude. Does nothing if all drives responded without such a write.
     pub(crate) async fn write_barrier(&self, created_seq: SequenceNumber) -> Result<(), Error> {
         let history = &self.recovered.history;
-        if !self.all_responded || !history.void.is_empty() {
+        let may_reveal = !self.all_responded || !history.void.is_empty();
+        if may_reveal && !is_rule_disabled(ProtocolRule::CloseGapsOnRelocation) {
             for (prev, missing) in history.gaps() {
                 let (version, now) = (VersionId::Versioned(missing), Timestamp::from_millis(0));
                 let kind = RecordKind::Tombstone;

@@ -1,5 +1,6 @@
 //! Index blocks that the disk fails to read.
 
+use std::ops::RangeBounds;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -15,6 +16,8 @@ use crate::files::TempDir;
 use crate::index::Run;
 
 const KEYS: u64 = 600;
+/// The blocks with usage counters, which precede those with records.
+const COUNTER_BLOCKS: usize = 2;
 
 fn key(number: u64) -> String {
     format!("key {number:04}")
@@ -62,7 +65,11 @@ fn wait_for_report(drive: &LocalDrive) -> UnreadableBlocks {
 fn unreadable_index_is_kept_until_the_fault_ends() {
     let dir = formatted_dir();
     let (drive, run) = open_failing(&dir, usize::MAX);
-    assert_eq!(wait_for_report(&drive).ranges.len(), 1);
+    let ranges = wait_for_report(&drive).ranges;
+    for number in [2, KEYS] {
+        let record_key = test_key(&key(number)).as_bytes().to_vec();
+        assert!(ranges.last().unwrap().contains(&record_key), "{ranges:?}");
+    }
     let runtime = runtime();
     runtime.block_on(try_records(&drive, &key(1))).unwrap_err();
 
@@ -88,9 +95,9 @@ fn unreadable_index_is_kept_until_the_fault_ends() {
 #[test]
 fn permit_covers_only_the_blocks_that_were_reported() {
     let dir = formatted_dir();
-    let (drive, run) = open_failing(&dir, 1);
+    let (drive, run) = open_failing(&dir, COUNTER_BLOCKS + 1);
     let first = wait_for_report(&drive);
-    run.fail_reads(2);
+    run.fail_reads(COUNTER_BLOCKS + 2);
     drive.permit_discard(&first);
     let both = wait_for(|| {
         assert_eq!((drive.status(), drive.losses()), (Status::Online, 0));

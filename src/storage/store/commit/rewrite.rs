@@ -7,7 +7,7 @@ use drive::{DriveRecord, InlineFrames, Record, RecordKey, RecordsRequest, Versio
 use erasure::{FRAME_HEADER_LEN, FrameId, ShardKey};
 use futures_util::future::join_all;
 use futures_util::stream::{self, FuturesUnordered, StreamExt, TryStreamExt};
-use quorum::{DriveMask, ShardHealth};
+use quorum::{DriveMask, ProtocolRule, ShardHealth, is_rule_disabled};
 use types::{
     DataId, DataLocation, Epoch, ObjectKey, RecordHeader, RecordKind, SequenceNumber, Slot,
     WriteSet,
@@ -132,7 +132,8 @@ async fn stage_replaced_parts(
     let metadata = ObjectMetadata::decode(&record.metadata)?;
     let key = str::from_utf8(key_ref.record_key.key()).ok();
     let key = key.and_then(|key| ObjectKey::parse(key).ok());
-    let Some((key, upload)) = key.zip(metadata.upload) else {
+    let is_enabled = |_: &_| !is_rule_disabled(ProtocolRule::StageReplacedParts);
+    let Some((key, upload)) = key.zip(metadata.upload).filter(is_enabled) else {
         return Ok(());
     };
     let stage = |extent: Extent| {

@@ -193,6 +193,10 @@ pub(crate) const CAUGHT_ELSEWHERE: &[(Mutant, &str)] = &[
         Mutant::Disabled(ProtocolRule::NoGapInHistory),
         "quorum: counterexample_17",
     ),
+    (
+        Mutant::Disabled(ProtocolRule::WitnessesCount),
+        "store: ignoring_a_witness_is_caught",
+    ),
 ];
 
 impl Mutant {

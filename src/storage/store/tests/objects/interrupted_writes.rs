@@ -117,6 +117,13 @@ async fn void_write_is_discarded_before_a_second_drive_fails() {
     }
 }
 
+#[test]
+#[should_panic(expected = "left: [Undecidable]")]
+fn keeping_a_refuted_write_is_caught() {
+    quorum::disable_rule(ProtocolRule::DiscardRefutedRecords);
+    void_write_is_discarded_before_a_second_drive_fails();
+}
+
 /// The drives cannot tell these two histories apart, so neither is rolled back.
 #[tokio::test(start_paused = true)]
 async fn write_that_two_destroyed_drives_may_have_had_is_reported_as_lost() {

@@ -451,6 +451,13 @@ async fn interrupted_write_does_not_return_in_the_set_that_its_key_has_left() {
     }
 }
 
+#[test]
+#[should_panic(expected = "is lost")]
+fn leaving_a_gap_in_the_chain_is_caught() {
+    quorum::disable_rule(quorum::ProtocolRule::CloseGapsOnRelocation);
+    interrupted_write_does_not_return_in_the_set_that_its_key_has_left();
+}
+
 #[tokio::test(start_paused = true)]
 async fn interrupted_deletion_does_not_make_a_partial_copy_the_owner() {
     for (writes, stages) in (1..10).flat_map(|writes| [(writes, 2), (writes, 3)]) {

@@ -399,6 +399,13 @@ async fn recovered_completion_keeps_a_part_that_is_replaced_meanwhile() {
     assert!(get(&store, "k").await == Ok(case.content));
 }
 
+#[test]
+#[should_panic(expected = "left: 1")]
+fn recovery_without_the_replaced_part_is_caught() {
+    quorum::disable_rule(quorum::ProtocolRule::StageReplacedParts);
+    recovered_completion_keeps_a_part_that_is_replaced_meanwhile();
+}
+
 /// Leftover parts would count toward the bucket's usage.
 #[tokio::test(start_paused = true)]
 async fn parts_are_removed_while_a_drive_is_offline() {
