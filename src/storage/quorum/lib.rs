@@ -41,6 +41,7 @@
 //! assert_eq!(decide_read(&responses, selector), ReadDecision::Return(None));
 //! ```
 
+mod absence_proof;
 pub mod bootstrap;
 mod drive_mask;
 mod gc;
@@ -59,9 +60,9 @@ mod tally;
 #[cfg(test)]
 mod testing;
 mod undecidable;
-mod witness;
 mod write_policy;
 
+pub use absence_proof::{AbsenceProof, Sources};
 pub use drive_mask::DriveMask;
 pub use gc::{DiscardableRecords, collectable_tombstones, discardable_records};
 pub use heal::{HealPlan, ShardHealth, plan_heal, plan_part_heal};
@@ -79,5 +80,4 @@ pub use sequencer::Sequencer;
 pub use survey::HistorySurvey;
 pub use tally::{CommitTally, TallyStatus, can_start_commit};
 pub use undecidable::{decide_recovery_presuming, history_before, presumed_listing};
-pub use witness::{Sources, Witness};
 pub use write_policy::{WritePolicy, is_write_quorum};

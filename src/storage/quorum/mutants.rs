@@ -30,7 +30,7 @@ pub enum ProtocolRule {
     QuorumCoversNode,
     /// A rebuilding position proves the absence of records that it cannot have lost
     /// (counterexample 29).
-    WitnessesCount,
+    AbsenceProofsCount,
     /// A presumed record is not copied to a position whose source may return (counterexample 30).
     PresumeAfterMerge,
     /// A record that enough drives deny is discarded at once (counterexample 31).

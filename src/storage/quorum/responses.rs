@@ -5,10 +5,10 @@ use std::ops::RangeInclusive;
 
 use types::{RecordHeader, RecordKind, SequenceNumber, VersionId};
 
+use crate::absence_proof::AbsenceProof;
 use crate::drive_mask::DriveMask;
 use crate::mutants::{ProtocolRule, is_rule_disabled};
 use crate::undecidable::rewrite;
-use crate::witness::Witness;
 use crate::write_policy::is_write_quorum;
 
 /// One drive's copy of a record.
@@ -60,7 +60,7 @@ impl VersionSelector {
 enum DriveResponse {
     Pending,
     Failed,
-    Rebuilding(Vec<ReplicaRecord>, Witness),
+    Rebuilding(Vec<ReplicaRecord>, AbsenceProof),
     Voted(Vec<ReplicaRecord>),
 }
 
@@ -104,19 +104,19 @@ impl QuorumResponses {
     /// Adds the response of a rebuilding drive. Its copies count, but a record that it lacks may
     /// still exist (rule 10).
     pub fn add_rebuilding(&mut self, drive_index: usize, records: Vec<ReplicaRecord>) {
-        self.add_witness(drive_index, records, Witness::NONE);
+        self.add_with_proof(drive_index, records, AbsenceProof::NONE);
     }
 
     /// Like [`Self::add_rebuilding`], for a fenced read of a position whose past is known.
-    pub fn add_witness(
+    pub fn add_with_proof(
         &mut self,
         drive_index: usize,
         records: Vec<ReplicaRecord>,
-        witness: Witness,
+        proof: AbsenceProof,
     ) {
         self.set_response(
             drive_index,
-            DriveResponse::Rebuilding(sort_newest_first(records), witness),
+            DriveResponse::Rebuilding(sort_newest_first(records), proof),
         );
     }
 
@@ -199,17 +199,17 @@ impl QuorumResponses {
     /// Returns the positions that may have acknowledged a record and lost it. Only these may
     /// receive a presumed record: a copy on any other would destroy evidence that it is void.
     pub fn may_have_lost(&self, header: &RecordHeader) -> DriveMask {
-        let intact = self.voters().union(self.witnesses(header));
-        let intact = intact.union(self.awaited_witnesses(header));
+        let intact = self.voters().union(self.proofs_of(header));
+        let intact = intact.union(self.awaited_proofs(header));
         DriveMask::all(self.drives()).without(intact)
     }
 
     /// Returns the rebuilding positions that will be able to show whether they acknowledged a
     /// record. While it is presumed and they lack it, they must not start to vote.
-    pub fn awaited_witnesses(&self, header: &RecordHeader) -> DriveMask {
-        self.witnesses_where(|witness| {
-            witness.may_cover(header)
-                && !witness.covers(header)
+    pub fn awaited_proofs(&self, header: &RecordHeader) -> DriveMask {
+        self.proofs_where(|proof| {
+            proof.may_cover(header)
+                && !proof.covers(header)
                 && !is_rule_disabled(ProtocolRule::PresumeAfterMerge)
         })
     }
@@ -217,19 +217,19 @@ impl QuorumResponses {
     /// Returns the positions that have provably never acknowledged a record, or have dropped it
     /// for a newer one.
     pub(crate) fn deniers(&self, selector: VersionSelector, header: &RecordHeader) -> DriveMask {
-        let intact = self.voters().union(self.witnesses(header));
+        let intact = self.voters().union(self.proofs_of(header));
         self.covering(intact, selector, header.created_seq)
             .without(self.drives_with(header))
     }
 
-    fn witnesses(&self, header: &RecordHeader) -> DriveMask {
-        self.witnesses_where(|witness| witness.covers(header))
+    fn proofs_of(&self, header: &RecordHeader) -> DriveMask {
+        self.proofs_where(|proof| proof.covers(header))
     }
 
-    fn witnesses_where(&self, predicate: impl Fn(Witness) -> bool) -> DriveMask {
+    fn proofs_where(&self, predicate: impl Fn(AbsenceProof) -> bool) -> DriveMask {
         self.drives_where(|response| {
-            matches!(response, DriveResponse::Rebuilding(_, witness) if predicate(*witness))
-                && !is_rule_disabled(ProtocolRule::WitnessesCount)
+            matches!(response, DriveResponse::Rebuilding(_, proof) if predicate(*proof))
+                && !is_rule_disabled(ProtocolRule::AbsenceProofsCount)
         })
     }
 

@@ -2,6 +2,7 @@
 //!
 //! The submodules query the drives, and track leases, key locks, slow drives and the keys to heal.
 
+mod absence_proof;
 pub(crate) mod backlog;
 pub(crate) mod bucket_state;
 mod extra_parity;
@@ -27,7 +28,6 @@ pub(crate) mod slow_heals;
 pub(crate) mod stragglers;
 pub(crate) mod under_replicated;
 pub(crate) mod unhealed;
-mod witness;
 pub(crate) mod write_set;
 
 use std::ops::Deref;
@@ -324,8 +324,8 @@ impl ErasureSet {
         if self.counts_toward_quorum(drive_index, role) {
             responses.votes.add_vote(drive_index, replicas);
         } else {
-            let witness = self.witness(drive_index, request.raise_fence);
-            responses.votes.add_witness(drive_index, replicas, witness);
+            let proof = self.absence_proof(drive_index, request.raise_fence);
+            responses.votes.add_with_proof(drive_index, replicas, proof);
         }
         if let Some(slot) = responses.records.get_mut(drive_index) {
             *slot = Some(records.into_iter().map(strip_substitute).collect());

@@ -162,7 +162,7 @@ impl HealTarget<'_> {
         let lease = round.lease;
         let responses = round.responses;
         let (targets, awaited) = if is_presumed {
-            let awaited = round.votes.awaited_witnesses(header);
+            let awaited = round.votes.awaited_proofs(header);
             let awaited = awaited.without(round.votes.drives_with(header));
             (round.votes.may_have_lost(header), awaited)
         } else {

@@ -194,8 +194,8 @@ pub(crate) const CAUGHT_ELSEWHERE: &[(Mutant, &str)] = &[
         "quorum: counterexample_17",
     ),
     (
-        Mutant::Disabled(ProtocolRule::WitnessesCount),
-        "store: ignoring_a_witness_is_caught",
+        Mutant::Disabled(ProtocolRule::AbsenceProofsCount),
+        "store: ignoring_a_proof_of_absence_is_caught",
     ),
 ];
 

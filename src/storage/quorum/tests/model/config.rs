@@ -124,9 +124,9 @@ pub(crate) enum Mutant {
     /// Counterexample 25: a position is vacated while another is being rebuilt.
     VacateAnyTime,
     /// Rule 3c: a rebuilding drive proves the absence of any record.
-    WitnessAnyRecord,
+    DenyAnyRecord,
     /// Rule 3c: a position counts as complete before its source has returned.
-    WitnessBeforeMerge,
+    DenyBeforeMerge,
     /// Counterexample 32: a returning source omits a record without fencing the drives that lack it.
     MergeUnfenced,
 }

@@ -288,7 +288,11 @@ impl Model {
             }
             let records = self.replicas(&responses.records[drive]);
             if responses.rebuilding & 1 << drive != 0 && !self.config.has(Mutant::RebuildingVotes) {
-                votes.add_witness(position, records, self.witness(responses.pasts[drive]));
+                votes.add_with_proof(
+                    position,
+                    records,
+                    self.absence_proof(responses.pasts[drive]),
+                );
             } else {
                 votes.add_vote(position, records);
             }

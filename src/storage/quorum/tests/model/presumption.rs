@@ -1,6 +1,6 @@
 //! Undecidable records: the evidence of rebuilding positions (rule 3c), and presumption (rule 11).
 
-use quorum::{RecoveryDecision, Sources, VersionSelector, Witness, decide_recovery_presuming};
+use quorum::{AbsenceProof, RecoveryDecision, Sources, VersionSelector, decide_recovery_presuming};
 use types::SequenceNumber;
 
 use crate::config::Mutant;
@@ -23,20 +23,20 @@ pub(crate) fn known_past(state: &State, drive: usize) -> Option<Past> {
 }
 
 impl Model {
-    pub(crate) fn witness(&self, past: Option<Past>) -> Witness {
+    pub(crate) fn absence_proof(&self, past: Option<Past>) -> AbsenceProof {
         let Some(past) = past else {
-            return Witness::changing();
+            return AbsenceProof::changing();
         };
-        if self.config.has(Mutant::WitnessAnyRecord) {
-            return Witness::admitted(epoch(0));
+        if self.config.has(Mutant::DenyAnyRecord) {
+            return AbsenceProof::admitted(epoch(0));
         }
-        let is_merged = past.is_merged || self.config.has(Mutant::WitnessBeforeMerge);
+        let is_merged = past.is_merged || self.config.has(Mutant::DenyBeforeMerge);
         let sources = match past.source.map(epoch) {
             None => Sources::Gone,
             Some(admitted) if is_merged => Sources::Merged(admitted),
             Some(admitted) => Sources::Awaited(admitted),
         };
-        Witness::moved(epoch(past.admitted), epoch(past.moved), sources)
+        AbsenceProof::moved(epoch(past.admitted), epoch(past.moved), sources)
     }
 
     /// Returns the records that owe their k copies to some without a shard.

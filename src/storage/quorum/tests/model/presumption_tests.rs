@@ -61,9 +61,9 @@ fn acknowledged_write_is_not_rolled_back_after_two_losses() {
 #[cfg(feature = "mutants")]
 #[test]
 fn counterexample_29_rebuilding_position_proves_nothing() {
-    quorum::disable_rule(quorum::ProtocolRule::WitnessesCount);
+    quorum::disable_rule(quorum::ProtocolRule::AbsenceProofsCount);
     for config in [REPLACED_AND_GIVEN_UP, FAILURE_DURING_A_REBUILD] {
-        crate::assert_violation(config, "searched without witnesses");
+        crate::assert_violation(config, "searched without proofs of absence");
     }
 }
 
@@ -84,11 +84,11 @@ fn compare(mutant: Mutant, prefix: &'static str) {
 #[test]
 fn position_does_not_deny_what_an_earlier_drive_acknowledged() {
     compare(
-        Mutant::WitnessAnyRecord,
+        Mutant::DenyAnyRecord,
         "StartCommit Deliver Deliver Deliver Replace Admit Grant",
     );
     compare(
-        Mutant::WitnessBeforeMerge,
+        Mutant::DenyBeforeMerge,
         "StartCommit Deliver Deliver Deliver StartMove DeclareLost Seal AdmitTarget Grant",
     );
 }

@@ -86,8 +86,8 @@ fn copy_before_the_merge_is_caught() {
 
 #[test]
 #[should_panic(expected = "left: [Undecidable]")]
-fn ignoring_a_witness_is_caught() {
-    quorum::disable_rule(ProtocolRule::WitnessesCount);
+fn ignoring_a_proof_of_absence_is_caught() {
+    quorum::disable_rule(ProtocolRule::AbsenceProofsCount);
     drive_that_was_admitted_before_a_write_proves_it_void();
 }
 

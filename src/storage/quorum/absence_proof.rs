@@ -25,14 +25,14 @@ pub enum Sources {
 /// A lease sends its records only to the drives of its own time or later, so the epoch of a record
 /// shows which drives can have received it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct Witness {
+pub struct AbsenceProof {
     /// The position has every record of a later epoch that it has ever acknowledged.
     complete_after: Option<Epoch>,
     /// What `complete_after` can still become.
     expected_after: Option<Epoch>,
 }
 
-impl Witness {
+impl AbsenceProof {
     /// A position that may have lost any record.
     pub const NONE: Self = Self {
         complete_after: None,
@@ -98,13 +98,14 @@ mod tests {
             created_seq: seq,
             ..null(2, 2).at(2)
         };
-        let moved = |admitted, at, sources| Witness::moved(epoch(admitted), epoch(at), sources);
+        let moved =
+            |admitted, at, sources| AbsenceProof::moved(epoch(admitted), epoch(at), sources);
         // Whether the record is void, and otherwise whether the position may still show that.
-        for (witness, is_void, is_awaited) in [
-            (Witness::NONE, false, false),
-            (Witness::changing(), false, true),
-            (Witness::admitted(epoch(4)), true, false),
-            (Witness::admitted(epoch(6)), false, false),
+        for (proof, is_void, is_awaited) in [
+            (AbsenceProof::NONE, false, false),
+            (AbsenceProof::changing(), false, true),
+            (AbsenceProof::admitted(epoch(4)), true, false),
+            (AbsenceProof::admitted(epoch(6)), false, false),
             (moved(0, 4, Sources::Gone), true, false),
             (moved(0, 7, Sources::Gone), false, false),
             (moved(0, 7, Sources::Awaited(epoch(0))), false, true),
@@ -115,15 +116,15 @@ mod tests {
             (moved(8, 7, Sources::Merged(epoch(0))), false, false),
         ] {
             let mut responses = votes(&[Some(&[unmarked(new), old[0]]), Some(&old), None, None]);
-            responses.add_witness(2, Vec::new(), witness);
+            responses.add_with_proof(2, Vec::new(), proof);
             responses.add_failure(3);
             match decide_recovery(&responses, VersionSelector::All) {
                 RecoveryDecision::Decided(history) if is_void => assert_eq!(history.void, [new]),
                 RecoveryDecision::Wait if !is_void => {}
-                other => panic!("{witness:?}: {other:?}"),
+                other => panic!("{proof:?}: {other:?}"),
             }
             let position = |is_set: bool| DriveMask::from_iter(is_set.then_some(2));
-            assert_eq!(responses.awaited_witnesses(&new), position(is_awaited));
+            assert_eq!(responses.awaited_proofs(&new), position(is_awaited));
             assert_eq!(
                 responses.may_have_lost(&new).intersection(position(true)),
                 position(!is_void && !is_awaited),

@@ -3,7 +3,7 @@
 
 use drive::{Drive, Fence, FormatLevel, Status};
 use layout::Admission;
-use quorum::{Sources, Witness};
+use quorum::{AbsenceProof, Sources};
 use types::Epoch;
 
 use crate::set::ErasureSet;
@@ -12,11 +12,11 @@ use crate::set::gate::GatedDrive;
 impl ErasureSet {
     /// Returns what a position's response to a read with this fence proves, if it is not a vote.
     /// Call it after the response has arrived.
-    pub(super) fn witness(&self, drive_index: usize, fence: Option<Fence>) -> Witness {
+    pub(super) fn absence_proof(&self, drive_index: usize, fence: Option<Fence>) -> AbsenceProof {
         // A node at a lower level may merge without fencing, or serve reads after a further loss.
         let is_supported = || self.services.bucket_state.format_level() >= FormatLevel::V10;
         let Some(fence) = fence.filter(|_| is_supported()) else {
-            return Witness::NONE;
+            return AbsenceProof::NONE;
         };
         let row = self.row();
         let drive = &row.members[drive_index].drive;
@@ -25,17 +25,17 @@ impl ErasureSet {
         if row.status(drive_index) != Status::Rebuilding
             || row.fence.max(Epoch::from_u64(admission.epoch)) > fence.epoch
         {
-            return Witness::changing();
+            return AbsenceProof::changing();
         }
         if drive.status() == Status::Rebuilding && (admission.in_quorum || admission.epoch == 0) {
             // The cluster state does not know of this loss yet.
-            return Witness::NONE;
+            return AbsenceProof::NONE;
         }
         // A restored cluster state lacks the admissions and moves that followed its backup.
         let generation = Epoch::new(fence.epoch.generation(), 0);
         let admitted = Epoch::from_u64(admission.epoch).max(generation);
         let Some(handover) = row.handovers.get(&drive_index) else {
-            return Witness::admitted(admitted);
+            return AbsenceProof::admitted(admitted);
         };
         let intact_since = handover
             .sources
@@ -48,7 +48,7 @@ impl ErasureSet {
             Some(since) if handover.can_merge => Sources::Awaited(since),
             _ => Sources::Gone,
         };
-        Witness::moved(admitted, handover.since, sources)
+        AbsenceProof::moved(admitted, handover.since, sources)
     }
 }
 
