@@ -98,12 +98,13 @@ impl History {
     /// Returns the gaps in the chain of versions, each as the `created_seq` of the version below it
     /// and of the one that has been replaced or collected.
     ///
-    /// No committed version was created between the two, but no record is left to exclude one. The
-    /// history must be complete.
-    pub fn gaps(&self) -> BTreeSet<(SequenceNumber, SequenceNumber)> {
-        let headers = || self.versions.iter().map(|version| &version.header);
-        let known = BTreeSet::from_iter(headers().map(|header| header.created_seq));
-        let missing = headers().map(predecessor);
+    /// No committed version was created between the two, but no record is left to exclude one. Both
+    /// histories must be complete. `other` is that of the key's other set, whose versions may yet be
+    /// copied to this one.
+    pub fn gaps(&self, other: &Self) -> BTreeSet<(SequenceNumber, SequenceNumber)> {
+        let both = self.versions.iter().chain(&other.versions);
+        let known = BTreeSet::from_iter(both.map(|version| version.header.created_seq));
+        let missing = (self.versions.iter()).map(|version| predecessor(&version.header));
         let missing = missing.filter(|seq| *seq != SequenceNumber::ZERO && !known.contains(seq));
         let below = |seq| known.range(..seq).next_back().copied();
         missing
@@ -323,6 +324,25 @@ mod tests {
         let remnant = marked(deleted(versioned(1, 2).after(5, 1), 6));
         let later = unmarked(versioned(1, 2).after(9, 1));
         assert_eq!(classify(&[later, remnant])[0], CommitState::Undecided);
+    }
+
+    #[test]
+    fn gap_covers_no_version_of_either_set() {
+        let history = |versions: &[(u64, u64)]| History {
+            versions: Vec::from_iter(versions.iter().map(|(sequence, prev)| {
+                DecidedRecord::from(&marked(versioned(1, 2).after(*sequence, *prev)))
+            })),
+            void: Vec::new(),
+            presumed: Vec::new(),
+            prev: None,
+        };
+        let gap = |below, missing| BTreeSet::from([(seq_at(below), seq_at(missing))]);
+        let with_gap = history(&[(9, 7), (1, 0)]);
+        assert_eq!(with_gap.gaps(&history(&[])), gap(1, 7));
+        assert_eq!(with_gap.gaps(&history(&[(4, 1)])), gap(4, 7));
+        let partial_copy = history(&[(9, 7)]);
+        let original = history(&[(9, 7), (7, 1), (1, 0)]);
+        assert_eq!(partial_copy.gaps(&original), BTreeSet::new());
     }
 
     #[test]

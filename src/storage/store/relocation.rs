@@ -100,6 +100,8 @@ pub(crate) struct RelocationSide<'a> {
     pub(crate) recovered: RecoveredKey,
     /// Whether all drives responded, and the read [is final](RecoveredKey::is_final).
     pub(crate) all_responded: bool,
+    /// The [gaps](quorum::History::gaps) in its chain of versions.
+    gaps: BTreeSet<(SequenceNumber, SequenceNumber)>,
 }
 
 impl KeyRelocation {
@@ -121,8 +123,10 @@ impl KeyRelocation {
         &'a self,
         loc: &'a KeyLocation,
     ) -> Result<(RelocationSide<'a>, RelocationSide<'a>), Error> {
-        let source = RelocationSide::lock_and_read(&self.source, loc).await?;
-        let target = RelocationSide::lock_and_read(&self.target, loc).await?;
+        let mut source = RelocationSide::lock_and_read(&self.source, loc).await?;
+        let mut target = RelocationSide::lock_and_read(&self.target, loc).await?;
+        source.gaps = source.recovered.history.gaps(&target.recovered.history);
+        target.gaps = target.recovered.history.gaps(&source.recovered.history);
         Ok((source, target))
     }
 
@@ -212,6 +216,7 @@ impl<'a> RelocationSide<'a> {
             guard,
             recovered,
             all_responded,
+            gaps: BTreeSet::new(),
         })
     }
 
@@ -302,10 +307,9 @@ impl<'a> RelocationSide<'a> {
     /// Voids all unseen versions created after `created_seq`, and the interrupted writes that older
     /// versions no longer exclude. Does nothing if all drives responded without such a write.
     pub(crate) async fn write_barrier(&self, created_seq: SequenceNumber) -> Result<(), Error> {
-        let history = &self.recovered.history;
-        let may_reveal = !self.all_responded || !history.void.is_empty();
+        let may_reveal = !self.all_responded || !self.recovered.history.void.is_empty();
         if may_reveal && !is_rule_disabled(ProtocolRule::CloseGapsOnRelocation) {
-            for (prev, missing) in history.gaps() {
+            for &(prev, missing) in &self.gaps {
                 let (version, now) = (VersionId::Versioned(missing), Timestamp::from_millis(0));
                 let kind = RecordKind::Tombstone;
                 self.commit(self.set.shardless_header(kind, version, missing, prev, now))
