@@ -159,11 +159,12 @@ def test_no_node_may_stop_after_a_crash_until_the_heal_scan_has_ended():
 def test_node_that_missed_an_unfreeze_is_not_ready():
     with Lab(3, 1) as lab:
         first, second, last = lab.start().nodes
+        mc = client(first)
         admin_command(first, "service", "freeze")
         wait_until("the frozen nodes stay reachable", lambda: all(node.is_ready() for node in lab.nodes))
         last.pause()
         wait_for_findings(first, "node-offline")
-        client(first).run("admin", "service", "unfreeze", ALIAS)
+        mc.run("admin", "service", "unfreeze", ALIAS)
         last.resume()
         wait_for_findings(first, "frozen")
         wait_until("it leaves the service", lambda: [node.is_ready() for node in lab.nodes] == [True, True, False])
