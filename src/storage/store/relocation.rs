@@ -12,10 +12,12 @@ pub(crate) mod versions;
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use std::time::Duration;
 
 use drive::{InlineFrames, KeySpace, RecordKey, Scan, VersionSelector};
 use futures_util::future::join_all;
 use quorum::{KeyOwner, ListDecision, ProtocolRule, decide_owner, is_rule_disabled};
+use tokio::time::timeout;
 use types::{
     BucketId, ObjectKey, RecordHeader, RecordKind, SequenceNumber, Slot, Timestamp, VersionId,
     sort_versions,
@@ -30,6 +32,9 @@ use crate::record::metadata::ObjectMetadata;
 use crate::relocation::batches::split_into_batches;
 use crate::set::ErasureSet;
 use crate::set::key_locks::KeyGuard;
+
+/// How long a read of a long history waits for the drives beyond its quorum.
+const LONG_HISTORY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A relocating key with its source and target sets.
 #[derive(Clone)]
@@ -200,16 +205,21 @@ impl<'a> RelocationSide<'a> {
         let record_key = &loc.record_key;
         let slot = loc.slot;
         let all = VersionSelector::All;
-        let from_all =
-            recover_key_presuming(set, &guard, record_key, slot, all, WaitFor::AllWithTimeout)
-                .await;
-        let (recovered, all_responded) = match from_all {
+        let read = |wait_for| recover_key_presuming(set, &guard, record_key, slot, all, wait_for);
+        let (mut recovered, mut all_responded) = match read(WaitFor::AllWithTimeout).await {
             Ok(recovered) => (recovered, true),
-            Err(_) => (
-                recover_key_presuming(set, &guard, record_key, slot, all, WaitFor::Quorum).await?,
-                false,
-            ),
+            Err(_) => (read(WaitFor::Quorum).await?, false),
         };
+        // A long history is slow to read, and a missing response costs a commit for each version.
+        if !all_responded && recovered.history.versions.len() > set.services.history_window_len {
+            all_responded = recovered.is_final;
+            if !all_responded
+                && set.offline_count() == 0
+                && let Ok(Ok(from_all)) = timeout(LONG_HISTORY_TIMEOUT, read(WaitFor::All)).await
+            {
+                (recovered, all_responded) = (from_all, true);
+            }
+        }
         Ok(Self {
             set,
             loc,
@@ -284,7 +294,16 @@ impl<'a> RelocationSide<'a> {
         known: &[RecordHeader],
         created_seq: Option<SequenceNumber>,
     ) -> Result<(), Error> {
-        let hidden = known.iter().filter(|_| !self.all_responded);
+        // A tombstone of this lease already supersedes whatever earlier leaseholders have left.
+        let identify = |header: &RecordHeader| (header.version, header.created_seq);
+        let mut deleted = self.all_versions();
+        deleted.retain(|header| {
+            header.kind == RecordKind::Tombstone && header.seq.epoch == self.recovered.lease.epoch
+        });
+        let deleted = BTreeSet::from_iter(deleted.iter().map(identify));
+        let hidden = known
+            .iter()
+            .filter(|header| !self.all_responded && !deleted.contains(&identify(header)));
         let hidden = hidden.map(|header| RecordHeader {
             prev: self.predecessor_of(header),
             ..*header

@@ -102,3 +102,31 @@ async fn key_moves_although_it_gains_large_versions_faster_than_they_are_copied(
         assert_eq!(get(&store, "k").await.unwrap(), last);
     }
 }
+
+/// Without a response from every drive, a write deletes the versions that such a drive may hide.
+#[tokio::test(start_paused = true)]
+async fn writes_to_a_moved_history_do_not_delete_its_versions_again() {
+    for is_offline in [false, true] {
+        let source = Fixture::new(2, 2);
+        let params = store::PutParams {
+            versioning: Versioning::Enabled,
+            ..put_params(1)
+        };
+        let before = source.store(1);
+        for _ in 0..20 {
+            try_put(&before, "k", &params, b"x").await.unwrap();
+        }
+        quiesce().await;
+        let mut config = TwoWidths::from_old(&source, 2, 1).config(Stage::Relocating);
+        config.drives[0] = Arc::new(HookedDrive::with_read_delay(&source.drives[0], READ_DELAY));
+        if is_offline {
+            source.drives[0].inject_fault(drive::Fault::Offline);
+        }
+        let store = config.start(StoreServices::fixture());
+        grant(&store, 2);
+        assert_eq!(run_pass(store.relocator()).await.moved, 1);
+        let moved = store.counters().tombstones();
+        try_put(&store, "k", &params, b"y").await.unwrap();
+        assert_eq!(store.counters().tombstones() - moved, 0, "{is_offline}");
+    }
+}
