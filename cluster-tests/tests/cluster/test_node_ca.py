@@ -116,6 +116,8 @@ def test_empty_majority_with_a_revoked_password_creates_no_deployment_beside_an_
         for node in empty:
             node.kill()
             node.wipe()
+            # The secret in the state directory would admit the node.
+            node.remove_records()
             node.clear_log()
         for node in empty:
             node.spawn()
