@@ -213,7 +213,7 @@ impl State {
         let copied = self
             .buckets
             .iter()
-            .filter(|(name, _)| name.as_str() != excluded_bucket);
+            .filter(|(name, bucket)| name.as_str() != excluded_bucket && !bucket.deleting);
         let prepared = Vec::from_iter(copied.map(|(name, bucket)| PreparedBucket {
             name: name.clone(),
             id: bucket.id().as_u64(),
