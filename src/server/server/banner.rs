@@ -231,7 +231,7 @@ mod tests {
     #[test]
     fn full_banner_shows_endpoints_and_next_steps() {
         let expected = "\
-Sarsen        0.1.0
+Sarsen        VERSION
 Build         release
 S3 API        http://127.0.0.1:9000  http://10.0.0.5:9000  http://[::1]:9000
 Console       http://127.0.0.1:9001
@@ -247,6 +247,7 @@ Try it:
   sarsen mb mystore/first-bucket
   sarsen cp FILE mystore/first-bucket/
 ";
+        let expected = expected.replace("VERSION", release::VERSION);
         assert_eq!(render(Banner::Full, &sample_info()), expected);
         assert!(transport_warning(&ClientTransport::Http).is_some());
         assert!(transport_warning(&ClientTransport::Https).is_none());
