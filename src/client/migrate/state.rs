@@ -87,7 +87,7 @@ pub(crate) async fn disown_in_other_records(
     buckets: &BTreeSet<String>,
 ) -> Result<(), Error> {
     let client = &context.target;
-    let mut next = Some(ListQuery::new(ListKind::Objects, "")).filter(|_| !buckets.is_empty());
+    let mut next = (!buckets.is_empty()).then(|| ListQuery::new(ListKind::Objects, ""));
     while let Some(query) = next {
         let page = match client.list_page(STATE_BUCKET, &query).await {
             Err(error) if error.is_not_found() => break,
