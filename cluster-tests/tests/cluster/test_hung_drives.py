@@ -1,6 +1,7 @@
 """Hung and slow disks in a cluster under load."""
 
 import contextlib
+import re
 import threading
 import time
 from concurrent.futures import ThreadPoolExecutor
@@ -113,12 +114,16 @@ def test_objects_written_during_a_hang_do_not_depend_on_a_stopping_node(plan):
         def read(key):
             return s3.get_object(Bucket=bucket, Key=key)["Body"].read()
 
+        # A node that takes over slots must scan them, which the hung disk would delay.
+        granted = re.compile(f"granted slot leases .* nodes={len(lab.nodes)}$", re.MULTILINE)
+        wait_until("all nodes hold leases", lambda: any(granted.search(node.log.read_text()) for node in lab.nodes), 60)
         lab.wait_safe_to_stop(leaving)
         disks[0].hang()
         assert_equal(put(), True, "the node to be stopped received a shard")
+        status, headers, _ = leaving.raw_request("GET", "/minio/health/cluster?maintenance=true")
         assert_equal(
-            leaving.raw_request("GET", "/minio/health/cluster?maintenance=true")[0],
-            200,
+            (status, headers.get("x-sarsen-stop-error")),
+            (200, None),
             "maintenance probe status while another node's disk hangs",
         )
         stopping = pool.submit(leaving.stop)

@@ -6,7 +6,7 @@ import os
 import shutil
 
 from harness import BINARY, MIB, SECRET, assert_equal, body, wait_until
-from harness.cli import ALIAS
+from harness.advisor import findings
 from harness.cluster.load import Load
 from harness.dataset import fill, verify
 from harness.events import Receiver, event_rule, put_event_rules
@@ -75,7 +75,12 @@ def restart_and_verify(lab, deposits):
     lab.kill()
     lab.start().wait_healed()
     deposits.verify("restart")
-    wait_until("the deployment is healthy", lambda: "Healthy" in lab.admin("info", ALIAS), 60)
+
+    def warnings():
+        return {check for check, finding in findings(lab.front).items() if finding["severity"] != "notice"}
+
+    # The drives of a lab share one disk.
+    wait_until("the deployment is healthy", lambda: warnings() <= {"shared-disk-exceeds-parity"}, 60)
 
 
 def test_cluster_updates_rolls_back_and_finalizes_without_a_failed_request(releases, plan):

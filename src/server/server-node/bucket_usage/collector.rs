@@ -1,4 +1,4 @@
-//! Sums the usage counters of all slots. Only the Raft leader does this.
+//! Sums the usage counters of all slots. Normally, only the Raft leader does this.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -226,7 +226,8 @@ fn to_checkpoint(snapshot: UsageSnapshot) -> UsageSnapshot {
     }
 }
 
-/// Keeps the snapshot current whenever this node is the leader or the only node. Never returns.
+/// Keeps the snapshot current whenever this node is the leader, read-only or the only node. Never
+/// returns.
 pub fn run_collector(
     cluster_state: Arc<ClusterState>,
     topology: Arc<Topology>,
@@ -247,7 +248,8 @@ pub fn run_collector(
             let mut pause = ROUND_INTERVAL;
             // Followers track this too, because they can become the leader during a move.
             history.update(served.get(&state.layout), Instant::now());
-            if admin_client.is_none() || cluster_state.is_leader() {
+            // A read-only node has no leader to fetch from, and needs the parity of the objects.
+            if admin_client.is_none() || cluster_state.is_leader() || cluster_state.is_read_only() {
                 let buckets = state.buckets.values().map(|bucket| bucket.id().as_u64());
                 let mut buckets: Vec<u64> = buckets.collect();
                 buckets.sort_unstable();
