@@ -79,8 +79,10 @@ pub(crate) fn lift_limits(world: &World) {
 pub(crate) async fn check_change_ends(world: &World) -> Result<(), String> {
     let mut rng = Rng::new(world.plan.seed, 77);
     if !world.plan.has_hazard(Hazard::None) {
-        // A process that crashed or was cut off leaves its files to expire.
-        for drive in data_drives(world) {
+        // A process that crashed or was cut off leaves its files to expire. A rolled-back drive that
+        // awaits its admission has some too.
+        let replacements = world.all_bays().filter_map(|bay| bay.replacement());
+        for drive in data_drives(world).chain(replacements) {
             drive.discard_staged();
         }
     }

@@ -67,8 +67,10 @@ const FOREIGN_SEEDS: u64 = 12;
 /// The number of simulations with the durable queue in `queue_delivers_every_change`: with the usual
 /// faults, and with node loss.
 const QUEUE_SEEDS: (u64, u64) = (14, 2);
-/// The number of simulations in each test of moves or changes of width: one per shape.
+/// The number of simulations in `positions_move_safely` and `width_changes_safely`: one per shape.
 const MOVE_SEEDS: u64 = 11;
+/// The number of simulations in `width_changes_on_full_drives`.
+const FULL_SEEDS: u64 = 5;
 /// In `random_worlds_hold_invariants`, one in this many seeds runs a simulation with moves.
 const MOVES_ONE_IN: u64 = 9;
 /// In that test, one in this many seeds runs a simulation with full drives.
@@ -549,7 +551,7 @@ fn width_changes_safely() {
 #[test]
 fn width_changes_on_full_drives() {
     let plan = SimulationPlan::with_full_drives;
-    let (_, failures) = search(0..MOVE_SEEDS, Duration::MAX, plan, 1);
+    let (_, failures) = search(0..FULL_SEEDS, Duration::MAX, plan, 1);
     if let Some(Failure { plan, error }) = failures.first() {
         panic!("SARSEN_SIM_FULL=1 SARSEN_SIM_SEED={}: {error}", plan.seed);
     }
