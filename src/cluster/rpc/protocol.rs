@@ -50,9 +50,9 @@ mod tests {
             headers.insert(NEWEST_HEADER, newest.into());
             check(&headers).map_err(|error| error.message().to_owned())
         };
-        assert_eq!((check_range(9, 10), check_range(10, 11)), (Ok(()), Ok(())));
+        assert_eq!((check_range(9, 10), check_range(11, 12)), (Ok(()), Ok(())));
         assert!(check_range(9, 9).is_err());
-        let error = "incompatible protocols: server supports 10 to 10, caller 11 to 12";
-        assert_eq!(check_range(11, 12), Err(error.to_owned()));
+        let error = "incompatible protocols: server supports 10 to 11, caller 12 to 13";
+        assert_eq!(check_range(12, 13), Err(error.to_owned()));
     }
 }

@@ -375,14 +375,14 @@ async fn incompatible_protocol_version_is_reported() {
         .unwrap();
     tokio::spawn(connection);
     let request = http::Request::post("https://node-2/anything")
-        .header("x-sarsen-protocol-oldest", "11")
-        .header("x-sarsen-protocol", "12")
+        .header("x-sarsen-protocol-oldest", "12")
+        .header("x-sarsen-protocol", "13")
         .body(Body::empty())
         .unwrap();
     let response = sender.send_request(request).await.unwrap();
     let error = Status::from_header_map(response.headers()).unwrap();
     assert_eq!(error.code(), Code::FailedPrecondition);
-    let reason = "incompatible protocols: server supports 10 to 10, caller 11 to 12";
+    let reason = "incompatible protocols: server supports 10 to 11, caller 12 to 13";
     assert_eq!(error.message(), reason);
 }
 
