@@ -81,7 +81,9 @@ pub fn run(
             }
         }
     };
-    Box::pin(async move { drop(select(pin!(checks), pin!(discards)).await) })
+    Box::pin(async move {
+        select(pin!(checks), pin!(discards)).await;
+    })
 }
 
 /// Makes all nodes check for the shard files that a local drive has lost. A node that misses the

@@ -56,7 +56,7 @@ pub fn run(node: Arc<LocalNode>) -> BoxFuture<'static, ()> {
             log.update_faults(&node);
             log.update_peer_faults(&live);
             log.update_writes(health.cluster.write_blocker);
-            log.update_healing(health.cluster.is_complete, node.is_healed(&live));
+            log.update_healing(&health.cluster, node.is_healed(&live));
         }
     })
 }
@@ -124,9 +124,9 @@ impl StatusLog {
         }
     }
 
-    fn update_healing(&mut self, has_all_drives: bool, healed: bool) {
+    fn update_healing(&mut self, health: &health::Health, healed: bool) {
         // Routine repairs of single objects do not start a new episode.
-        if !has_all_drives || (!healed && self.polls_until_healed > 0) {
+        if !health.is_complete || (!healed && self.polls_until_healed > 0) {
             self.polls_until_healed = HEALED_POLLS;
         } else if self.polls_until_healed > 0 {
             self.polls_until_healed -= 1;

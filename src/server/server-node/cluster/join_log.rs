@@ -40,13 +40,15 @@ pub(crate) struct JoinCaller {
     pub(crate) key: JoinKey,
 }
 
+/// A request's source IP, claimed address and reason for denial, which is `None` if shares were sent.
+type RequestKind = (String, String, Option<Denial>);
+
 /// Records requests for the cluster secret, including those before the audit log is open.
 pub(crate) struct JoinLog {
     sender: mpsc::Sender<AuditEvent>,
     receiver: Mutex<Option<mpsc::Receiver<AuditEvent>>>,
-    /// When a denial was last recorded, by source IP, claimed address and reason. An entry without
-    /// a reason stands for shares that were sent.
-    recent_denials: Mutex<HashMap<(String, String, Option<Denial>), Instant>>,
+    /// When each kind of request was last recorded.
+    recent_denials: Mutex<HashMap<RequestKind, Instant>>,
 }
 
 impl JoinLog {

@@ -238,7 +238,11 @@ impl Topology {
         let is_in_use = self.cipher.history().current().bytes() == secret.bytes();
         let is_confirmed =
             is_configured || is_durable && is_in_use && self.peers_have(&generation, placement);
-        *store.generation.lock() = is_durable.then_some(generation).unwrap_or_default();
+        *store.generation.lock() = if is_durable {
+            generation
+        } else {
+            String::new()
+        };
 
         let mut has_plain = survey.has_plain.load(Ordering::Relaxed);
         if survey.has_outdated.load(Ordering::Relaxed) {
