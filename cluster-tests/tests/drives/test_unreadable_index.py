@@ -59,8 +59,8 @@ def test_drive_is_rebuilt_if_the_others_have_its_data():
     with on_failing_disk() as (server, disk, _, bucket, keys):
         fill_index(server, bucket)
         run = largest_run(server.drives[0])
-        middle = disk.disk_offset(run) + run.stat().st_size // 2
-        disk.set(f"reads {middle} {middle + 1}")
+        offset = disk.disk_offset(run)
+        disk.set(f"reads {offset} {offset + run.stat().st_size}")
         list_until(server, bucket, [run], DISCARDED)
         wait_until("the drive is rebuilt", lambda: log_contains(server, "rebuild complete"), 90)
         disk.set(NO_FAULT)
