@@ -18,6 +18,7 @@ from harness.cluster.state import assert_state_command_fails
 from harness.dataset import fill, verify
 from harness.encryption import assert_start_fails
 from harness.healing import PUBLIC_METRICS, wait_healed, wipe_drive
+from harness.mounts import run
 from harness.root_credentials import ROOT, rotate
 
 NEW_PASSWORD = "a-new-root-password"
@@ -204,6 +205,20 @@ def test_lone_node_without_a_persistent_place_survives_a_forgotten_password(plac
             server.variables["SARSEN_STATE_DIR"] = str(server.home / "state")
             assert_readable(server.start(), NEW_PASSWORD)
             assert_equal((opens(server.drives), opens(server.drives, NEW_PASSWORD)), (False, True))
+
+
+@pytest.mark.root
+def test_home_on_an_overlay_file_system_is_no_persistent_place(tmp_path):
+    lower, upper, work, home = (tmp_path / name for name in ("lower", "upper", "work", "home"))
+    run(f"mkdir {lower} {upper} {work} {home}")
+    run(f"mount -t overlay overlay -o lowerdir={lower},upperdir={upper},workdir={work} {home}")
+    try:
+        with Server(4, variables={"HOME": str(home)}) as server:
+            assert "any 2 drives reveal it" in banner(server)
+            assert "is on an overlay file system" in banner(server)
+            assert_equal((opens(server.drives[:1]), opens(server.drives[2:])), (False, True))
+    finally:
+        run(f"umount {home}")
 
 
 def test_upgrade_adds_both_ways_at_once_and_removes_the_old_shares_when_finalized():
