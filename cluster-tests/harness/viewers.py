@@ -51,27 +51,30 @@ class Download:
     is_tls: bool = False
 
 
-async def connect(download):
+async def send_request(download):
+    """Connects, sends the request, and returns the streams of the connection."""
+    host = download.virtual_host or f"{download.host}:{download.port}"
+    # HTTP/1.0 has no chunks, so the body ends with the connection.
+    request = f"GET {download.target} HTTP/1.0\r\nHost: {host}\r\n{download.headers}\r\n".encode()
     connection = socket.socket()
     # Over loopback, the kernel would otherwise accept megabytes on behalf of a client that reads nothing.
     connection.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, 32 * KIB)
-    connection.setblocking(False)
-    await asyncio.get_running_loop().sock_connect(connection, (download.host, download.port))
-    tls = {}
-    if download.is_tls:
-        context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-        context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
-        tls = {"ssl": context, "server_hostname": "localhost"}
-    return await asyncio.open_connection(sock=connection, limit=8 * KIB, **tls)
+    # Blocks, so that the request follows at once. The server evicts connections that send nothing.
+    connection.connect((download.host, download.port))
+    if not download.is_tls:
+        connection.sendall(request)
+        return await asyncio.open_connection(sock=connection, limit=8 * KIB)
+    context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
+    context.check_hostname, context.verify_mode = False, ssl.CERT_NONE
+    reader, writer = await asyncio.open_connection(sock=connection, limit=8 * KIB, ssl=context, server_hostname="a")
+    writer.write(request)
+    return reader, writer
 
 
 async def view(download, arrivals, started, resume):
     """Receives the headers, waits for `resume`, and then reads the body at a viewer's rate."""
     async with arrivals:
-        reader, writer = await connect(download)
-        host = download.virtual_host or f"{download.host}:{download.port}"
-        # HTTP/1.0 has no chunks, so the body ends with the connection.
-        writer.write(f"GET {download.target} HTTP/1.0\r\nHost: {host}\r\n{download.headers}\r\n".encode())
+        reader, writer = await send_request(download)
         head = await reader.readuntil(b"\r\n\r\n")
     try:
         assert head.split()[1] in (b"200", b"206"), (head, await reader.read(1000))
