@@ -24,7 +24,7 @@ const PIECE_LEN: u64 = DOWNLOAD_PIECE_LEN as u64;
 /// # Errors
 ///
 /// `SlowDown` if the node has no room for another download of the caller.
-pub(crate) fn start(
+pub(crate) async fn start(
     connection: &Arc<Connection>,
     found: StoredVersion,
     range: ByteRange,
@@ -32,15 +32,51 @@ pub(crate) fn start(
 ) -> Result<ObjectBytes, S3Error> {
     let key = sse_mode.map(SseMode::data_key);
     let found = Arc::new(found);
-    if range.len() > PIECE_LEN {
-        connection.begin_download(found.memory_len())?;
-    }
     // Opening the whole range keeps its files, even if the version is deleted meanwhile.
     let buffered = plaintext_stream(Arc::clone(&found), range, key);
-    // Inline data is in memory, and may be gone from the drives.
-    if range.len() <= PIECE_LEN || found.is_inline() {
+    if range.len() <= PIECE_LEN {
         return Ok(buffered);
     }
+    let mut charge = None;
+    if connection.is_download() {
+        charge = Box::pin(connection.charge_next_object(memory_len(&found))).await;
+    }
+    connection.begin_download(memory_len(&found))?;
+    // Inline data is in memory, and may be gone from the drives.
+    let bytes = if found.is_inline() {
+        buffered
+    } else {
+        paced(connection, found, range, key, buffered)
+    };
+    Ok(match charge {
+        None => bytes,
+        Some(charge) => bytes
+            .inspect(move |_| {
+                let _charge = &charge;
+            })
+            .boxed(),
+    })
+}
+
+/// Returns the bytes that a download holds besides one piece: its list of parts, and inline data.
+pub(crate) fn memory_len(found: &StoredVersion) -> usize {
+    let inline = if found.is_inline() {
+        found.header.size
+    } else {
+        0
+    };
+    let inline = usize::try_from(inline.saturating_sub(PIECE_LEN)).unwrap_or(0);
+    size_of_val(&found.metadata.extents[..]) + inline
+}
+
+/// Returns the data of `buffered`, but holds that stream only while the download is buffered.
+fn paced(
+    connection: &Arc<Connection>,
+    found: Arc<StoredVersion>,
+    range: ByteRange,
+    key: Option<&DataKey>,
+    buffered: ObjectBytes,
+) -> ObjectBytes {
     let download = Download {
         connection: Arc::clone(connection),
         pieces: PieceReader::new(Arc::clone(&found), DOWNLOAD_PIECE_LEN),
@@ -49,7 +85,7 @@ pub(crate) fn start(
         remaining: range,
         buffered: Some(buffered),
     };
-    Ok(stream::try_unfold(Box::new(download), Download::next).boxed())
+    stream::try_unfold(Box::new(download), Download::next).boxed()
 }
 
 struct Download {

@@ -737,7 +737,7 @@ impl ReadStarter<'_> {
         let before = self.last_seq.replace(found.header.seq);
         let can_retry = self.attempts < READ_ATTEMPTS_MAX && before != self.last_seq;
         let mut bytes = match self.client {
-            Some(client) => download::start(client, found, range, sse_mode)?,
+            Some(client) => download::start(client, found, range, sse_mode).await?,
             None => sse::plaintext_stream(found.into(), range, sse_mode.map(SseMode::data_key)),
         };
         let first = match bytes.next().await {

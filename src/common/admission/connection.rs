@@ -359,13 +359,16 @@ impl Connection {
             return Ok(false);
         }
         let slot = self.wait_for_request_slot().await?;
+        {
+            let mut state = self.state.lock();
+            if !state.request.is_authenticated {
+                self.reclassify(&mut state, Class::Anonymous);
+            }
+        }
         let has_waited = self.enter_window().await || slot.has_waited();
         let mut state = self.state.lock();
         state.request.has_slot = true;
         state.reservations.push(slot.into());
-        if !state.request.is_authenticated {
-            self.reclassify(&mut state, Class::Anonymous);
-        }
         Ok(has_waited)
     }
 
@@ -382,15 +385,22 @@ impl Connection {
         if let Poll::Ready(slot) = poll_fn(|cx| Poll::Ready(slot.as_mut().poll(cx))).await {
             return slot;
         }
-        // A crowd of anonymous viewers waits like the holders of a link, safe from eviction.
+        self.wait_without_eviction(slot).await
+    }
+
+    /// Waits for the node. An anonymous request counts as active meanwhile if its account has room,
+    /// so that a crowd of viewers is not evicted like connections that withhold their request.
+    async fn wait_without_eviction<F: Future>(&self, wait: F) -> F::Output {
+        let is_evictable = self.state.lock().position.class == Class::Unauthenticated;
         let connections = self.control.pool(Resource::ActiveConnections);
-        let is_anonymous = !self.state.lock().request.is_authenticated;
-        if is_anonymous && let Some(permit) = connections.try_acquire(&account, 1) {
-            let mut state = self.state.lock();
-            state.reservations.push(permit.into());
-            self.reclassify(&mut state, Class::Anonymous);
-        }
-        slot.await
+        let permit = is_evictable.then(|| connections.try_acquire(&self.account(), 1));
+        let Some(_permit) = permit.flatten() else {
+            return wait.await;
+        };
+        self.reclassify(&mut self.state.lock(), Class::Anonymous);
+        let output = wait.await;
+        self.reclassify(&mut self.state.lock(), Class::Unauthenticated);
+        output
     }
 
     /// Waits for the memory of a request body, and holds it.

@@ -81,6 +81,7 @@ impl Resource {
         match self {
             Self::StandbyTransfers | Self::DownloadReads => Duration::MAX,
             Self::AdminRequests => Duration::from_secs(60),
+            Self::DownloadMemory => Duration::from_secs(5),
             _ => Duration::from_secs(30),
         }
     }

@@ -37,7 +37,7 @@ pub(crate) enum Class {
 /// The position of a connection in the table.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Position {
-    class: Class,
+    pub(crate) class: Class,
     sequence: u64,
 }
 

@@ -253,10 +253,10 @@ pub(crate) async fn get(
     let found = archive.find_again(data).await?;
     let client = &req.body_state.admission;
     if member.method == DEFLATED && range.len() > DOWNLOAD_PIECE_LEN as u64 {
-        client.begin_download(INFLATE_MEMORY + found.memory_len())?;
+        client.begin_download(INFLATE_MEMORY + download::memory_len(&found))?;
     }
     let mut reader = MemberReader {
-        source: download::start(client, found, data, archive.sse_mode.as_ref())?,
+        source: download::start(client, found, data, archive.sse_mode.as_ref()).await?,
         input: Bytes::new(),
         inflater: (member.method == DEFLATED).then(|| Decompress::new(false)),
         position,

@@ -30,8 +30,6 @@ const FAST_WAIT: Duration = Duration::from_millis(250);
 /// The state of a request that has become a download.
 #[derive(Debug, Default, Clone, Copy)]
 pub(super) struct Download {
-    /// The bytes of [`Resource::DownloadMemory`] that it holds.
-    memory: usize,
     pub(super) is_buffered: bool,
 }
 
@@ -59,24 +57,22 @@ impl Connection {
     /// Turns the request into a download, and releases its request slot. `memory` is what it holds
     /// until its end besides one piece, in bytes.
     ///
-    /// A response that consists of several objects calls this after each lookup.
+    /// A response that consists of several objects calls this after each lookup. Only the first
+    /// call charges anything, or can fail.
     ///
     /// # Errors
     ///
     /// `SlowDown` if the account has used its share of downloads or their memory.
     pub fn begin_download(&self, memory: usize) -> Result<(), S3Error> {
-        let needed =
-            DOWNLOAD_PIECE_LEN + CONNECTION_MEMORY + memory.saturating_sub(METADATA_MEMORY);
-        let held = self.state.lock().request.download.map(|held| held.memory);
-        if held.is_none() {
+        let is_new = !self.is_download();
+        if is_new {
+            let memory =
+                DOWNLOAD_PIECE_LEN + CONNECTION_MEMORY + memory.saturating_sub(METADATA_MEMORY);
             self.hold(self.try_acquire(Resource::Downloads, 1)?);
-        }
-        let missing = needed.saturating_sub(held.unwrap_or(0));
-        if missing > 0 {
-            self.hold(self.try_acquire(Resource::DownloadMemory, missing)?);
+            self.hold(self.try_acquire(Resource::DownloadMemory, memory)?);
         }
         let state = &mut *self.state.lock();
-        state.request.download.get_or_insert_default().memory += missing;
+        state.request.download.get_or_insert_default();
         state.request.has_slot = false;
         state.request.window = None;
         let released = [Resource::Requests, Resource::ActiveConnections];
@@ -89,13 +85,23 @@ impl Connection {
             .reservations
             .extract_if(own, is_released)
             .for_each(drop);
-        if held.is_none() {
+        if is_new {
             self.try_buffer(state);
             if state.request.account.class.is_public() {
                 self.reclassify(state, Class::Anonymous);
             }
         }
         Ok(())
+    }
+
+    /// Charges the `memory` of a further object of a download until the result is dropped.
+    ///
+    /// A download that has begun cannot report an error. It therefore waits with its request slot,
+    /// which limits how many do, and in the end continues without a charge.
+    pub async fn charge_next_object(&self, memory: usize) -> Option<Permit> {
+        let charge = memory.checked_sub(METADATA_MEMORY)?;
+        let pool = self.control.pool(Resource::DownloadMemory);
+        pool.acquire(&self.account(), charge).await
     }
 
     /// Returns whether the current request is a download.

@@ -76,7 +76,7 @@ impl Connection {
     /// Returns to [`Self::run`] if the request may continue only in a turn.
     pub(super) async fn yield_for_turn(&self) {
         if self.contender().is_some() {
-            suspend(true).await;
+            self.wait_without_eviction(suspend(true)).await;
         }
     }
 

@@ -198,18 +198,6 @@ impl StoredVersion {
         extents.all(|extent| extent.data_location == DataLocation::Inline)
     }
 
-    /// Returns the approximate bytes that streaming this version holds besides blocks of shard
-    /// files: its list of parts, and inline data with a decoded copy.
-    pub fn memory_len(&self) -> usize {
-        let frames: usize = self.frames.iter().flatten().map(Bytes::len).sum();
-        let decoded = if self.is_inline() {
-            self.header.size
-        } else {
-            0
-        };
-        size_of_val(&self.metadata.extents[..]) + frames + usize::try_from(decoded).unwrap_or(0)
-    }
-
     /// Returns the offset at which the frame with the byte at `offset` ends. Inline data counts as
     /// one frame.
     pub(super) fn frame_end(&self, offset: u64) -> u64 {
