@@ -80,5 +80,5 @@ def test_long_copy_returns_its_version_and_is_recorded_by_its_outcome(tmp_path):
         wait_until("the copies are audited", lambda: len(outcomes()) == 3)
         assert outcomes() == {"copied": (200, None), "refused": (412, "PreconditionFailed"), "abandoned": (499, None)}
         page = MetricsPage(server, "v2/metrics/cluster")
-        errors = [page.total(f"minio_s3_requests_{kind}_errors_total", api="CopyObject") for kind in ("4xx", "5xx")]
+        errors = [page.total(f"minio_s3_requests_{kind}_errors_total", api="copyobject") for kind in ("4xx", "5xx")]
         assert errors == [1, 0]
