@@ -5,7 +5,7 @@ import time
 
 import pytest
 
-from harness import MIB, Server, body, wait_until
+from harness import MIB, Server, body, layout, wait_until
 from harness.admin_api import admin_request
 from harness.advisor import findings, wait_for_findings
 from harness.cli import ALIAS, client
@@ -48,6 +48,25 @@ def test_default_parity_survives_a_node_with_one_pattern_per_host(nodes, drives,
         last.kill()
         for key, data in objects.items():
             assert first.s3.get_object(Bucket=bucket, Key=key)["Body"].read() == data
+
+
+@pytest.mark.slow
+def test_node_that_grows_through_its_arguments_gets_a_code_that_survives_a_node():
+    with Lab(1, 10) as lab:
+        [first] = lab.start().nodes
+        bucket, second = first.bucket(), lab.new_node()
+        first.s3.put_object(Bucket=bucket, Key="k", Body=body(1, MIB))
+        assert standard_parity(first) == 4
+        first.stop()
+        for node in lab.nodes:
+            node.arguments = [f"{one.endpoint}{one.home}/drive{{1...10}}" for one in lab.nodes]
+        lab.start()
+        wait_until("the width changes", lambda: layout.status(first)["width"] == 16, 60)
+        layout.wait_until_settled(first)
+        assert standard_parity(second) == 8
+        time.sleep(2)
+        first.kill()
+        assert second.s3.get_object(Bucket=bucket, Key="k")["Body"].read() == body(1, MIB)
 
 
 def test_every_way_to_lower_a_parity_needs_confirmation(tmp_path):
