@@ -227,7 +227,8 @@ def test_root_access_off_rejects_root_and_its_derived_credentials():
         assert mc.run("admin", "prometheus", "metrics", "mycluster1")[0] != 0
         mc.assert_fails("Root access is disabled", "admin", "rebalance", "start", "mycluster1")
         mc.assert_fails("Root access is disabled", "admin", "layout", "add", "mycluster1", "/new")
-        assert "on the drives" in sarsen(server.home, "cluster-state", "backup", server.address, "backup").stdout
+        advice = sarsen(server.home, "cluster-state", "backup", server.address, "backup").stdout
+        assert "cluster-secret (back this up); second copy: encrypted with the root password" in advice
         server.stop()
         server.variables = {}
         server.start()

@@ -202,7 +202,7 @@ def test_invalid_xml_bodies_get_exact_codes(server):
             "<Key></Key>",
             "<Key>a</Key><ETag>0</ETag>",
             "<Key>absent</Key><ETag>*</ETag>",
-            "<Key>a</Key><Size>1</Size>",
+            "<Key>a</Key><Size>999</Size>",
         ),
         (
             200,
@@ -212,7 +212,7 @@ def test_invalid_xml_bodies_get_exact_codes(server):
                 "InvalidArgument",
                 "PreconditionFailed",
                 "NoSuchKey",
-                "NotImplemented",
+                "PreconditionFailed",
             ],
         ),
         "per-object error codes of DeleteObjects",
