@@ -189,7 +189,9 @@ def fingerprint(*directories):
     }
 
 
-@pytest.mark.parametrize("name", [pytest.param("level-9", marks=pytest.mark.smoke), "level-9-relocating"])
+@pytest.mark.parametrize(
+    "name", [pytest.param("level-9", marks=pytest.mark.smoke), "level-9-relocating", "level-10", "level-10-relocating"]
+)
 def test_archived_drives_are_readable_and_healable(name):
     server, secure = create_servers()
     extract(name, server.home)
