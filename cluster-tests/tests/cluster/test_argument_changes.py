@@ -247,6 +247,8 @@ def test_wiped_first_group_with_a_different_root_does_not_bootstrap():
         wait_until("the old nodes have started", lambda: starts(old) == [2, 2])
         for node in blank:
             wipe_drive(node.home / "group0" / "1")
+            # The secret in the state directory would admit the node.
+            node.remove_records()
             node.root = {**node.root, "SARSEN_ROOT_PASSWORD": "another-secret"}
             node.spawn()
         wait_until(
