@@ -38,7 +38,7 @@ struct Charge {
 
 /// The reported space of the drives, and what this process has taken of it since.
 #[derive(Default)]
-pub(crate) struct SpaceLedger(Mutex<Balances>);
+pub(crate) struct SpaceReservations(Mutex<Balances>);
 
 #[derive(Default)]
 struct Balances {
@@ -52,7 +52,7 @@ struct Balances {
     settling: VecDeque<(Instant, Charge)>,
 }
 
-impl SpaceLedger {
+impl SpaceReservations {
     /// Replaces the reports.
     pub(crate) fn report(&self, drives: impl IntoIterator<Item = (u16, DriveSpace)>, nodes: usize) {
         let room =
@@ -99,16 +99,16 @@ impl Balances {
 
 /// The space that one attempt to move a key has reserved.
 pub(crate) struct KeyBudget<'a> {
-    ledger: &'a SpaceLedger,
+    reservations: &'a SpaceReservations,
     reserved: Option<Charge>,
     /// The drives that had too little space, each with the bytes that the key needs there.
     pub(crate) shortages: BTreeMap<u16, u64>,
 }
 
 impl<'a> KeyBudget<'a> {
-    pub(crate) fn new(ledger: &'a SpaceLedger) -> Self {
+    pub(crate) fn new(reservations: &'a SpaceReservations) -> Self {
         Self {
-            ledger,
+            reservations,
             reserved: None,
             shortages: BTreeMap::new(),
         }
@@ -133,7 +133,7 @@ impl<'a> KeyBudget<'a> {
             if self.reserved.is_some() || charge.drives.is_empty() {
                 return Ok(());
             }
-            if self.ledger.0.lock().try_add(&charge) {
+            if self.reservations.0.lock().try_add(&charge) {
                 self.reserved = Some(charge);
                 return Ok(());
             }
@@ -164,7 +164,7 @@ impl<'a> KeyBudget<'a> {
             shards_shrink && old_row.members.iter().any(|member| member.number == drive)
         };
         let writable = target.writable_drives(RecordKind::Object);
-        let balances = self.ledger.0.lock();
+        let balances = self.reservations.0.lock();
         let tight = row.select(|_, member| balances.lacks(member.number, bytes));
         let known = row.select(|_, member| balances.room.contains_key(&member.number));
         let numbers =
@@ -190,7 +190,7 @@ impl<'a> KeyBudget<'a> {
             return copy.await;
         };
         let is_exhausted = || {
-            let balances = self.ledger.0.lock();
+            let balances = self.reservations.0.lock();
             charge.drives.iter().any(|drive| balances.lacks(*drive, 1))
         };
         let exhaustion = async {
@@ -210,7 +210,7 @@ impl Drop for KeyBudget<'_> {
     fn drop(&mut self) {
         if let Some(charge) = self.reserved.take() {
             let due = Instant::now() + REPORT_LAG;
-            self.ledger.0.lock().settling.push_back((due, charge));
+            self.reservations.0.lock().settling.push_back((due, charge));
         }
     }
 }

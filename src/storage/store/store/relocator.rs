@@ -14,7 +14,7 @@ use crate::list::union_scan::{KeyReplicas, UnionScan};
 use crate::multipart::SetUploads;
 use crate::protocol::heal::HealDepth;
 use crate::record::location::{UploadLocation, locate_record};
-use crate::relocation::space::{DriveSpace, KeyBudget, SpaceLedger};
+use crate::relocation::space::{DriveSpace, KeyBudget, SpaceReservations};
 use crate::relocation::versions::MoveOutcome;
 use crate::relocation::{KeyRelocation, newest_upload};
 use crate::set::fences::raise_fences;
@@ -51,7 +51,7 @@ impl RelocationObstacles {
 /// The state that the passes of one process share.
 #[derive(Default)]
 pub(super) struct RelocatorState {
-    space: SpaceLedger,
+    space: SpaceReservations,
     /// Those of the last complete pass and of the running one.
     obstacles: parking_lot::Mutex<RelocationObstacles>,
 }
