@@ -41,7 +41,9 @@ pub(crate) fn unpack(archive: &[u8]) -> Result<Files, S3Error> {
         let read = (&mut file).take(budget + 1).read_to_end(&mut bytes);
         read.map_err(|error| malformed(error.into()))?;
         let left = budget.checked_sub(bytes.len() as u64);
-        budget = left.ok_or(ErrorCode::XMinioAdminConfigTooLarge)?;
+        budget = left.ok_or_else(|| {
+            S3Error::too_large(ErrorCode::XMinioAdminConfigTooLarge, UNPACKED_LEN_MAX)
+        })?;
         files.insert(name, bytes);
     }
     Ok(files)

@@ -21,9 +21,9 @@ pub(crate) async fn read_body(incoming: IncomingBody, len_max: usize) -> Result<
     let read = read.map_err(|_| ErrorCode::RequestTimeout)?;
     let body = read.map_err(|error| {
         if error.is::<LengthLimitError>() {
-            ErrorCode::XMinioAdminConfigTooLarge
+            S3Error::too_large(ErrorCode::XMinioAdminConfigTooLarge, len_max as u64)
         } else {
-            ErrorCode::IncompleteBody
+            S3Error::from(ErrorCode::IncompleteBody)
         }
     })?;
     Ok(body.to_bytes())

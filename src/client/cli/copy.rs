@@ -323,7 +323,7 @@ impl Copier {
             && matches!(to, Location::Remote(_))
         {
             return Err(Error::Usage(format!(
-                "`{to}` is too large for --disable-multipart"
+                "`{to}` exceeds the 5GiB that --disable-multipart allows: omit that flag"
             )));
         }
         if let Location::Remote(to) = to {

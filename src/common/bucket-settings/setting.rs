@@ -183,7 +183,10 @@ impl Setting {
 
 fn parse_policy(bucket: &BucketName, body: &[u8]) -> Result<String, S3Error> {
     if body.len() > Policy::LEN_MAX {
-        return Err(ErrorCode::PolicyTooLarge.into());
+        return Err(S3Error::too_large(
+            ErrorCode::PolicyTooLarge,
+            Policy::LEN_MAX as u64,
+        ));
     }
     let text = String::from_utf8_lossy(body).into_owned();
     Policy::validate_for_bucket(&text, bucket)

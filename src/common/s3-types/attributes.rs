@@ -137,9 +137,8 @@ fn check_size(size: usize, max: usize) -> Result<(), S3Error> {
     if size <= max {
         return Ok(());
     }
-    Err(S3Error::from(ErrorCode::MetadataTooLarge)
-        .with_detail("Size", size.to_string())
-        .with_detail("MaxSizeAllowed", max.to_string()))
+    Err(S3Error::too_large(ErrorCode::MetadataTooLarge, max as u64)
+        .with_detail("Size", size.to_string()))
 }
 
 /// The attributes of a new object, from `PutObject`, `CopyObject` or `CreateMultipartUpload`.

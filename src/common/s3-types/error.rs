@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::fmt;
 
 use http::{HeaderName, StatusCode};
+use types::format_size;
 
 /// Expands to a code's wire name: the identifier, or a literal if the name is no valid identifier.
 macro_rules! text {
@@ -212,6 +213,16 @@ impl S3Error {
             details: Vec::new(),
             headers: Vec::new(),
         }
+    }
+
+    /// Creates an error that has the usual message of `code`, and states a limit in bytes.
+    pub fn too_large(code: ErrorCode, max: u64) -> Self {
+        let (message, size) = (code.message(), format_size(max));
+        Self::new(
+            code,
+            format!("{message} The limit is {max} bytes ({size})."),
+        )
+        .with_detail("MaxSizeAllowed", max.to_string())
     }
 
     /// Adds an element to the response, for example `("Key", key)`.

@@ -64,9 +64,10 @@ impl Form {
     pub fn parse(headers: &HeaderMap, prefix: &[u8]) -> Result<Option<Self>, S3Error> {
         let bounded = prefix.get(..FIELDS_LEN_MAX).unwrap_or(prefix);
         match Self::parse_fields(delimiter(headers)?, bounded)? {
-            None if prefix.len() >= FIELDS_LEN_MAX => {
-                Err(ErrorCode::MaxPostPreDataLengthExceededError.into())
-            }
+            None if prefix.len() >= FIELDS_LEN_MAX => Err(S3Error::too_large(
+                ErrorCode::MaxPostPreDataLengthExceededError,
+                FIELDS_LEN_MAX as u64,
+            )),
             form => Ok(form),
         }
     }

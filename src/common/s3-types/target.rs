@@ -124,9 +124,10 @@ pub(crate) fn bucket_name(text: &str) -> Result<BucketName, S3Error> {
 /// Validates a decoded object key.
 pub(crate) fn object_key(text: &str) -> Result<ObjectKey, S3Error> {
     ObjectKey::parse(text).map_err(|reason| match reason {
-        NameError::KeyTooLong => S3Error::from(ErrorCode::KeyTooLongError)
-            .with_detail("Size", text.len().to_string())
-            .with_detail("MaxSizeAllowed", ObjectKey::LEN_MAX.to_string()),
+        NameError::KeyTooLong => {
+            S3Error::too_large(ErrorCode::KeyTooLongError, ObjectKey::LEN_MAX as u64)
+                .with_detail("Size", text.len().to_string())
+        }
         other => S3Error::new(ErrorCode::InvalidArgument, other.to_string()),
     })
 }

@@ -149,7 +149,7 @@ fn selected_names<'a>(
     }
     let is_too_long = |name: &&str| prefix.len() + name.len() > ObjectKey::LEN_MAX;
     if names.iter().any(is_too_long) {
-        Err(S3Error::from(ErrorCode::KeyTooLongError).into())
+        Err(S3Error::too_large(ErrorCode::KeyTooLongError, ObjectKey::LEN_MAX as u64).into())
     } else {
         Ok(names)
     }

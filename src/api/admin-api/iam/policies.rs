@@ -47,7 +47,10 @@ pub(crate) async fn add(name: String, ctx: &AdminContext) -> Result<AdminRespons
 pub(crate) fn prepare(name: String, text: &str) -> Result<IdentityChange, S3Error> {
     check_name(&name)?;
     if text.len() > Policy::LEN_MAX {
-        return Err(ErrorCode::PolicyTooLarge.into());
+        return Err(S3Error::too_large(
+            ErrorCode::PolicyTooLarge,
+            Policy::LEN_MAX as u64,
+        ));
     }
     let malformed = |error: auth::MalformedPolicy| {
         S3Error::new(ErrorCode::XMinioMalformedIAMPolicy, error.to_string())

@@ -40,7 +40,10 @@ pub(crate) fn apply_attributes(
     if let Some(policy) = attributes.policy {
         let text = policy.to_string();
         if text.len() > POLICY_MAX {
-            return Err(ErrorCode::PolicyTooLarge.into());
+            return Err(S3Error::too_large(
+                ErrorCode::PolicyTooLarge,
+                POLICY_MAX as u64,
+            ));
         }
         let malformed = |error: auth::MalformedPolicy| {
             S3Error::new(ErrorCode::XMinioMalformedIAMPolicy, error.to_string())

@@ -13,7 +13,7 @@ use s3_types::{
     parse_tagging,
 };
 use store::{Body, ObjectMetadata};
-use types::{BucketName, Etag};
+use types::{BucketName, Etag, ObjectKey};
 
 use crate::handler::S3Handler;
 use crate::object;
@@ -134,7 +134,8 @@ fn to_put_request(
     let key = url_encode(form.field("key").ok_or_else(missing)?);
     let path = format!("{}/{key}", head.uri.path().trim_end_matches('/'));
     let mut put = head.clone();
-    put.uri = Uri::try_from(&path).map_err(|_| ErrorCode::KeyTooLongError)?;
+    put.uri = Uri::try_from(&path)
+        .map_err(|_| S3Error::too_large(ErrorCode::KeyTooLongError, ObjectKey::LEN_MAX as u64))?;
     put.headers = form.headers(&head.headers)?;
     let mut request = s3_types::parse(&Method::PUT, &path, "", &put.headers, &handler.domains)?;
     if request.extension.is_some() {
@@ -175,12 +176,12 @@ async fn buffer_if_small(
 }
 
 fn check_length(size: u64, allowed: &RangeInclusive<u64>) -> Result<(), S3Error> {
-    let code = match size {
-        _ if size < *allowed.start() => ErrorCode::EntityTooSmall,
-        _ if size > *allowed.end() => ErrorCode::EntityTooLarge,
+    let error = match size {
+        _ if size < *allowed.start() => S3Error::from(ErrorCode::EntityTooSmall),
+        _ if size > *allowed.end() => S3Error::too_large(ErrorCode::EntityTooLarge, *allowed.end()),
         _ => return Ok(()),
     };
-    Err(S3Error::from(code).with_detail("ProposedSize", size.to_string()))
+    Err(error.with_detail("ProposedSize", size.to_string()))
 }
 
 /// Builds the redirect or status that the form requests, with the `PutObject` response's headers.

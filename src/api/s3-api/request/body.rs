@@ -335,7 +335,10 @@ impl RequestBody {
         let mut document = Vec::new();
         while let Some(piece) = self.next_document_piece().await? {
             if document.len() + piece.len() > DOCUMENT_MAX {
-                return Err(ErrorCode::EntityTooLarge.into());
+                return Err(S3Error::too_large(
+                    ErrorCode::EntityTooLarge,
+                    DOCUMENT_MAX as u64,
+                ));
             }
             document.extend_from_slice(&piece);
         }

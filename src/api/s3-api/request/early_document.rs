@@ -58,7 +58,7 @@ impl EarlyDocument {
         let metadata = ObjectMetadata::default();
         let body = RequestBody::new(incoming, headers, payload_auth?, body_state, metadata)?;
         if body.size() > BODY_MAX {
-            return Err(ErrorCode::EntityTooLarge.into());
+            return Err(S3Error::too_large(ErrorCode::EntityTooLarge, BODY_MAX));
         }
         parser(&body.read_document().await?)
     }

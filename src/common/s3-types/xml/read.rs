@@ -36,7 +36,10 @@ impl Element {
     /// Like [`Self::parse`], but accepts any of several root names.
     pub(crate) fn parse_any(body: &[u8], roots: &[&str], len_max: usize) -> Result<Self, S3Error> {
         if body.len() > len_max {
-            return Err(ErrorCode::MaxMessageLengthExceeded.into());
+            return Err(S3Error::too_large(
+                ErrorCode::MaxMessageLengthExceeded,
+                len_max as u64,
+            ));
         }
         if body.trim_ascii().is_empty() {
             return Err(ErrorCode::MissingRequestBodyError.into());

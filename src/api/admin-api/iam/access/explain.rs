@@ -152,7 +152,10 @@ fn apply_drafts(
     let identity_len: usize = drafts.map(|(name, text)| name.len() + text.len()).sum();
     let bucket_len = body.draft_bucket_policy.as_ref().map_or(0, String::len);
     if identity_len + bucket_len > 2 * Policy::LEN_MAX {
-        return Err(ErrorCode::PolicyTooLarge.into());
+        return Err(S3Error::too_large(
+            ErrorCode::PolicyTooLarge,
+            2 * Policy::LEN_MAX as u64,
+        ));
     }
     let malformed = |error: MalformedPolicy| {
         S3Error::new(ErrorCode::XMinioMalformedIAMPolicy, error.to_string())
