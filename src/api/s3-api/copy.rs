@@ -7,8 +7,8 @@ use futures_util::StreamExt;
 use http::StatusCode;
 use http::header::HeaderName;
 use s3_types::{
-    ChecksumAlgorithm, Checksummer, CopyObject, CopySource, Directive, ErrorCode, ObjectChecksum,
-    S3Error, UploadPartCopy,
+    ChecksumAlgorithm, Checksummer, CopyObject, CopySource, Directive, ObjectChecksum, S3Error,
+    UploadPartCopy,
 };
 use store::{ObjectMetadata, PutParams, PutPartParams, Versioning};
 use types::{ByteRange, RecordHeader, VersionId};
@@ -18,14 +18,12 @@ use crate::error::{map_store_error, map_write_error};
 use crate::expiration::{expiration_of, with_expiration};
 use crate::handler::{S3Handler, find_upload};
 use crate::metadata::{from_stored_checksum, from_stored_kind, to_stored_checksum};
-use crate::multipart::{
-    PART_MAX, checksum_spec, part_algorithm, part_checksum, to_part_number, upload_sse,
-};
+use crate::multipart::{checksum_spec, part_algorithm, part_checksum, to_part_number, upload_sse};
 use crate::object::lock::check_new_lock;
 use crate::object::quota::estimate_charge;
 use crate::object::{
-    ReadStarter, check_preconditions, foreign, new_metadata, preconditions, store_versioning,
-    with_version,
+    ReadStarter, check_preconditions, check_write_len, foreign, new_metadata, preconditions,
+    store_versioning, with_version,
 };
 use crate::quota::WriteCharge;
 use crate::replication_status::{initial_status, with_status};
@@ -34,9 +32,6 @@ use crate::request::authorization::{VersionTarget, authorize_copied_tags, author
 use crate::reserved_version;
 use crate::response::{ObjectBytes, S3Response};
 use crate::sse::{self, EncryptingBody, ObjectRef, SseMode};
-
-/// Maximum size of a source that is copied in one request (S3 API Reference, `CopyObject`).
-const COPY_MAX: u64 = 5 << 30;
 
 const SOURCE_VERSION_ID: HeaderName = HeaderName::from_static("x-amz-copy-source-version-id");
 
@@ -203,17 +198,6 @@ fn copy_body(
     }
 }
 
-/// Fails if a source is too large to copy in one request.
-fn check_size(size: u64) -> Result<(), S3Error> {
-    if size <= COPY_MAX {
-        return Ok(());
-    }
-    Err(S3Error::invalid_request(format!(
-        "The specified copy source is larger than the maximum allowable size for a copy source: \
-         {COPY_MAX}"
-    )))
-}
-
 /// Returns the range of the entire source.
 ///
 /// Rejects an oversized source, and a copy onto itself that changes nothing. Copying an explicit
@@ -223,7 +207,7 @@ fn full_copy_range(
     source: &RecordHeader,
     encrypted: bool,
 ) -> Result<ByteRange, S3Error> {
-    check_size(source.size)?;
+    check_write_len(source.size)?;
     let same = (&op.source.bucket, &op.source.key) == (&op.bucket, &op.key);
     let changes_class = op.has_storage_class || op.new.storage_class != source.class;
     let keeps_metadata =
@@ -327,14 +311,11 @@ pub(crate) async fn object(
 
 /// Returns the source range that becomes the part.
 fn part_range(op: &UploadPartCopy, size: u64) -> Result<ByteRange, S3Error> {
-    let Some(range) = op.range else {
-        check_size(size)?;
-        return Ok(ByteRange::full(size));
+    let range = match op.range {
+        Some(range) => range.resolve(size)?,
+        None => ByteRange::full(size),
     };
-    let range = range.resolve(size)?;
-    if range.len() > PART_MAX {
-        return Err(ErrorCode::EntityTooLarge.into());
-    }
+    check_write_len(range.len())?;
     Ok(range)
 }
 
@@ -415,11 +396,11 @@ fn copy_response(
 #[cfg(test)]
 mod tests {
     use http::{HeaderMap, HeaderValue, Method};
-    use s3_types::{Domains, Op};
+    use s3_types::{Domains, ErrorCode, Op};
 
     use super::*;
 
-    const GIB: u64 = 1 << 30;
+    const TIB: u64 = 1 << 40;
 
     fn upload_part_copy(range: Option<&str>) -> UploadPartCopy {
         let mut headers = HeaderMap::new();
@@ -443,22 +424,22 @@ mod tests {
     }
 
     #[test]
-    fn copied_part_is_limited_to_5_gib() {
+    fn copied_part_is_limited_to_5_tib() {
         let part_len = |range, size| {
             let part = part_range(&upload_part_copy(range), size);
             part.map(|range| range.len()).map_err(|error| error.code)
         };
-        assert_eq!(part_len(None, 5 * GIB), Ok(5 * GIB));
-        assert_eq!(part_len(None, 5 * GIB + 1), Err(ErrorCode::InvalidRequest));
-        let at_limit = "bytes=1-5368709120";
-        assert_eq!(part_len(Some(at_limit), 9 * GIB), Ok(5 * GIB));
-        let over_limit = "bytes=0-5368709120";
+        assert_eq!(part_len(None, 5 * TIB), Ok(5 * TIB));
+        assert_eq!(part_len(None, 5 * TIB + 1), Err(ErrorCode::EntityTooLarge));
+        let at_limit = "bytes=1-5497558138880";
+        assert_eq!(part_len(Some(at_limit), 9 * TIB), Ok(5 * TIB));
+        let over_limit = "bytes=0-5497558138880";
         assert_eq!(
-            part_len(Some(over_limit), 9 * GIB),
+            part_len(Some(over_limit), 9 * TIB),
             Err(ErrorCode::EntityTooLarge)
         );
         assert_eq!(
-            part_len(Some(over_limit), 5 * GIB),
+            part_len(Some(over_limit), 5 * TIB),
             Err(ErrorCode::InvalidArgument)
         );
     }

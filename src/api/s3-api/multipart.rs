@@ -23,7 +23,8 @@ use crate::metadata::{from_stored_checksum, from_stored_kind, to_stored_checksum
 use crate::object::lock::{check_new_lock, check_upload_retention};
 use crate::object::quota::estimate_charge;
 use crate::object::{
-    check_preconditions, foreign, new_metadata, preconditions, store_versioning, with_version,
+    check_preconditions, check_write_len, foreign, new_metadata, preconditions, store_versioning,
+    with_version,
 };
 use crate::quota::WriteCharge;
 use crate::replication_status::{initial_status, with_status};
@@ -34,8 +35,6 @@ use crate::response::S3Response;
 use crate::sse::{self, EncryptingBody, ObjectRef, SseMode, SseTarget};
 use crate::upload_id::parse_position;
 
-/// The largest part (S3 User Guide, "Multipart upload limits").
-pub(crate) const PART_MAX: u64 = 5 << 30;
 /// Maximum attempts at a completion whose parts or upload change concurrently.
 const COMPLETE_ATTEMPTS_MAX: usize = 3;
 
@@ -202,9 +201,7 @@ pub(crate) async fn upload_part(
     let req = &req;
     body.require_declared_size()?;
     body.ensure_checksum(part_algorithm(&upload));
-    if body.size() > PART_MAX {
-        return Err(ErrorCode::EntityTooLarge.into());
-    }
+    check_write_len(body.size())?;
     let number = to_part_number(op.part_number)?;
     let verify_md5 = body.has_md5();
     let plain_size = body.size();

@@ -23,7 +23,7 @@ use iam::RequestObjects;
 use s3_types::{
     BucketTarget, ChecksumAlgorithm, DeleteObject, DeleteOutcome, Deleted, ErrorCode, EtagMatch,
     EventName, NewObject, ObjectChecksum, ObjectToDelete, PutObject, ReadObject, ResponseOverrides,
-    S3Error, WriteConditions,
+    S3Error, WRITE_LEN_MAX, WriteConditions,
 };
 use store::{
     DeleteParams, EtagPattern, Extent, InlineFrames, ObjectMetadata, Preconditions, PutParams,
@@ -48,9 +48,6 @@ use crate::request::{ReauthorizedBody, S3Request};
 use crate::response::{ObjectBytes, S3Response};
 use crate::revision;
 use crate::sse::{self, EncryptingBody, ObjectRef, SseMode};
-
-/// Maximum size of a single PUT (S3 User Guide, "Uploading objects").
-const PUT_MAX: u64 = 5 << 30;
 
 pub(crate) const VERSION_ID: HeaderName = HeaderName::from_static("x-amz-version-id");
 const DELETE_MARKER: HeaderName = HeaderName::from_static("x-amz-delete-marker");
@@ -146,6 +143,15 @@ pub(crate) async fn check_preconditions(
     checked.await.map_err(|error| map_store_error(&error))
 }
 
+/// Fails if an object or part is too large to be uploaded or copied in one request.
+pub(crate) fn check_write_len(len: u64) -> Result<(), S3Error> {
+    if len <= WRITE_LEN_MAX {
+        return Ok(());
+    }
+    Err(S3Error::too_large(ErrorCode::EntityTooLarge, WRITE_LEN_MAX)
+        .with_detail("ProposedSize", len.to_string()))
+}
+
 /// Converts a request's headers, tags and lock to the metadata of a new version.
 pub(crate) fn new_metadata(new: NewObject) -> ObjectMetadata {
     let fields = [
@@ -208,9 +214,7 @@ pub(crate) async fn write(
     let object_ref = ObjectRef::new(bucket.id(), &op.key);
     let mut sse_mode =
         sse::for_new_object(handler, &bucket, &op.key, req, &mut body.metadata).await?;
-    if body.size() > PUT_MAX {
-        return Err(ErrorCode::EntityTooLarge.into());
-    }
+    check_write_len(body.size())?;
     let preconditions = match foreign {
         Some(foreign) => foreign::new_version(handler, object_ref, sse_mode.as_ref(), foreign)?,
         None => preconditions(handler, object_ref, &op.conditions)?,

@@ -25,10 +25,11 @@ use crate::version::{
 
 /// How many parts of one version are uploaded concurrently.
 const CONCURRENT_PARTS: usize = 4;
-/// S3's size limit for one PutObject. MinIO accepts larger ones.
-const PUT_LEN_MAX: u64 = 5 << 30;
-/// The part size for a larger version without parts. 10,000 of them exceed MinIO's limit of 5 TiB.
-const SPLIT_PART_LEN: u64 = 1 << 30;
+/// AWS's size limit for one PutObject or UploadPart. Sarsen and MinIO accept larger ones.
+const AWS_WRITE_LEN_MAX: u64 = 5 << 30;
+/// The least part size for a version that has to be split.
+const SPLIT_PART_LEN_MIN: u64 = 1 << 30;
+const PARTS_MAX: u64 = 10_000;
 
 /// Opens a byte range of a version's data. It is called once per part and attempt.
 pub type ReadRange<'a> =
@@ -44,11 +45,33 @@ pub enum Written {
 }
 
 impl ForeignVersion {
-    /// Returns whether a copy lacks the version's checksum, because that of a part is unknown.
+    /// Returns whether a copy may lack the version's checksum, because that of a part is unknown.
     pub fn loses_checksum(&self) -> bool {
         self.checksum.is_some_and(|stored| match self.parts[..] {
+            _ if self.split().is_some() => true,
             [] => stored.kind == ChecksumType::Composite,
             _ => !parts_match(&stored, &self.parts),
+        })
+    }
+
+    /// Returns the version in smaller parts, if it or one of its parts is too large for AWS. The
+    /// data can then no longer be verified against its ETag or checksum.
+    fn split(&self) -> Option<Self> {
+        let largest = self.parts.iter().map(|part| part.size).max();
+        if largest.unwrap_or(self.size) <= AWS_WRITE_LEN_MAX {
+            return None;
+        }
+        let len = self.size.div_ceil(PARTS_MAX).max(SPLIT_PART_LEN_MIN);
+        let parts = (0..self.size.div_ceil(len)).map(|index| ForeignPart {
+            size: len.min(self.size - index * len),
+            md5: None,
+            checksum: None,
+        });
+        Some(Self {
+            parts: parts.collect(),
+            etag_is_md5: false,
+            checksum: None,
+            ..self.clone()
         })
     }
 
@@ -94,7 +117,8 @@ impl Identity<'_, '_> {
 
 impl RemoteKey<'_> {
     /// Writes a version with its ID, modification time and ETag. Succeeds if the server has the
-    /// version already, or a later `null` version. A failed multipart upload is aborted.
+    /// version already, or a later `null` version. A failed multipart upload is aborted. The
+    /// version is split only if the server rejects the size of a request.
     ///
     /// # Errors
     ///
@@ -114,7 +138,14 @@ impl RemoteKey<'_> {
             digest_source: None,
         };
         let is_null = version.id == NULL_VERSION;
-        let unconfirmed = match self.upload(version, &identity, read).await {
+        let mut uploaded = self.upload(version, &identity, read).await;
+        if let Err(error) = &uploaded
+            && (error.code() == "EntityTooLarge" || error.status() == Some(413))
+            && let Some(split) = version.split()
+        {
+            uploaded = Box::pin(self.upload(&split, &identity, read)).await;
+        }
+        let unconfirmed = match uploaded {
             Ok(stored) if version.is_confirmed_by(&stored.etag, stored.version_id.as_deref()) => {
                 return Ok(Written::Stored);
             }
@@ -159,7 +190,9 @@ impl RemoteKey<'_> {
             digest_source: Some(digest_source),
             ..Identity::default()
         };
-        self.upload(version, &identity, read).await
+        let split = version.split();
+        self.upload(split.as_ref().unwrap_or(version), &identity, read)
+            .await
     }
 
     pub(crate) async fn send_delete_marker(
@@ -226,7 +259,7 @@ impl RemoteKey<'_> {
     ) -> Result<Stored, Error> {
         let mut headers = version.attributes.creation_headers()?;
         headers.extend(identity.at_creation.clone());
-        if !version.parts.is_empty() || version.size > PUT_LEN_MAX {
+        if !version.parts.is_empty() {
             return self
                 .upload_multipart(version, identity, &headers, read)
                 .await;
@@ -293,7 +326,7 @@ impl RemoteKey<'_> {
         let uploaded: Vec<_> = uploads.try_collect().await?;
         let md5 = |part: &UploadedPart| parse_md5(&part.etag).filter(|_| part.etag_is_md5);
         let md5s: Option<Vec<_>> = uploaded.iter().map(md5).collect();
-        if let Some(md5s) = md5s.filter(|_| version.etag_is_md5 && !version.parts.is_empty())
+        if let Some(md5s) = md5s.filter(|_| version.etag_is_md5)
             && multipart_etag(&md5s).to_string() != version.etag
         {
             return Err(Error::ChecksumMismatch(self.name()));
@@ -309,20 +342,10 @@ struct PartRange {
     checksum: Option<Checksum>,
 }
 
-/// Returns the version's own parts, or splits a version that has none.
+/// Returns the ranges of the version's parts.
 fn part_ranges(version: &ForeignVersion, with_checksums: bool) -> Vec<PartRange> {
-    let split = (0..version.size.div_ceil(SPLIT_PART_LEN)).map(|index| ForeignPart {
-        size: SPLIT_PART_LEN.min(version.size - index * SPLIT_PART_LEN),
-        md5: None,
-        checksum: None,
-    });
-    let parts = if version.parts.is_empty() {
-        split.collect()
-    } else {
-        version.parts.clone()
-    };
     let mut end = 0;
-    let locate = |(part, number): (ForeignPart, u32)| {
+    let locate = |(part, number): (&ForeignPart, u32)| {
         end += part.size;
         PartRange {
             number,
@@ -331,7 +354,7 @@ fn part_ranges(version: &ForeignVersion, with_checksums: bool) -> Vec<PartRange>
             checksum: part.checksum.filter(|_| with_checksums),
         }
     };
-    parts.into_iter().zip(1..).map(locate).collect()
+    version.parts.iter().zip(1..).map(locate).collect()
 }
 
 /// Returns whether every part has a checksum, and they combine to that of the object.
@@ -400,4 +423,38 @@ fn change_headers(version: &ForeignVersion) -> Result<HeaderMap, Error> {
 /// Formats nanoseconds since the Unix epoch as in RFC 3339.
 fn format_time(nanos: u64) -> String {
     iso8601_nanos(NanoTimestamp::from_nanos(nanos))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn split_parts_cover_the_version_within_the_limits_of_aws() {
+        let version = |size, sizes: &[u64]| {
+            let part = |size: &u64| ForeignPart {
+                size: *size,
+                md5: None,
+                checksum: None,
+            };
+            ForeignVersion {
+                size,
+                parts: sizes.iter().map(part).collect(),
+                ..ForeignVersion::default()
+            }
+        };
+        let max = AWS_WRITE_LEN_MAX;
+        assert!(version(max, &[]).split().is_none());
+        assert!(version(2 * max, &[max, max]).split().is_none());
+        for large in [
+            version(max + 1, &[]),
+            version(max + 2, &[max + 1, 1]),
+            version(40 << 40, &[5 << 40; 8]),
+        ] {
+            let parts = large.split().unwrap().parts;
+            assert!(parts.len() as u64 <= PARTS_MAX);
+            assert!(parts.iter().all(|part| (1..=max).contains(&part.size)));
+            assert_eq!(parts.iter().map(|part| part.size).sum::<u64>(), large.size);
+        }
+    }
 }

@@ -11,6 +11,9 @@ use crate::object_lock::lock_from_headers;
 use crate::tags::TagSet;
 use crate::website::WEBSITE_REDIRECT_HEADER;
 
+/// The largest object or part that one request uploads or copies, in bytes. It is MinIO's limit.
+pub const WRITE_LEN_MAX: u64 = 5 << 40;
+
 /// Returns the name of a storage class in `x-amz-storage-class` and in XML.
 pub fn storage_class_name(class: StorageClass) -> &'static str {
     match class {

@@ -53,7 +53,7 @@ pub use access::{
     ObjectOwnership, PublicAccessBlock, ownership_controls, parse_ownership_controls,
     parse_public_access_block, public_access_block_configuration,
 };
-pub use attributes::{ChecksumSpec, NewObject, ObjectHeaders, storage_class_name};
+pub use attributes::{ChecksumSpec, NewObject, ObjectHeaders, WRITE_LEN_MAX, storage_class_name};
 pub use body::{BodyChecksum, BodyHeaders};
 pub use checksum::{
     Checksum, ChecksumAlgorithm, ChecksumType, Checksummer, ObjectChecksum, combine_crcs,

@@ -6,13 +6,14 @@ use auth::url_encode;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::{HeaderMap, HeaderValue, Method};
 use s3_client::{ApiRequest, Error, ListedVersion, RemoteKey, set_header, tagging_header};
-use s3_types::{ChecksumAlgorithm, REVISION, parse_iso8601};
+use s3_types::{ChecksumAlgorithm, REVISION, WRITE_LEN_MAX, parse_iso8601};
 use tokio::sync::OnceCell;
 use types::Timestamp;
 
 use crate::failure::{Interruption, KeyError};
 
-const SINGLE_COPY_LEN_MAX: u64 = 5 << 30;
+/// The part size for an object whose own part sizes cannot be used.
+const SPLIT_PART_LEN: u64 = 5 << 30;
 const PART_LEN_MIN: u64 = 5 << 20;
 const CONCURRENT_PARTS: usize = 4;
 /// The attributes that CopyObject does not take from its source, apart from encryption.
@@ -93,7 +94,7 @@ impl VersionCopy<'_> {
     pub(crate) async fn write(&self, conditions: &HeaderMap) -> Result<(), KeyError> {
         let mut headers = self.explicit_headers().await?;
         headers.extend(conditions.clone());
-        if self.source.etag.contains('-') || self.source.size > SINGLE_COPY_LEN_MAX {
+        if self.source.etag.contains('-') || self.source.size > WRITE_LEN_MAX {
             return Box::pin(self.write_in_parts(headers, conditions)).await;
         }
         headers.extend(self.source_headers()?);
@@ -231,13 +232,13 @@ impl VersionCopy<'_> {
 /// Divides an object into parts. Its own `sizes` keep the ETag, but an import may lack valid ones.
 fn part_ranges(size: u64, sizes: &[u64]) -> Vec<Range<u64>> {
     let is_valid = sizes.iter().sum::<u64>() == size
-        && sizes.iter().all(|len| *len <= SINGLE_COPY_LEN_MAX)
+        && sizes.iter().all(|len| *len <= WRITE_LEN_MAX)
         && sizes.iter().rev().skip(1).all(|len| *len >= PART_LEN_MIN);
     let mut sizes = sizes.iter().copied().filter(|_| is_valid);
     let mut ranges = Vec::new();
     let mut start = 0;
     while start < size || ranges.is_empty() {
-        let end = size.min(start + sizes.next().unwrap_or(SINGLE_COPY_LEN_MAX));
+        let end = size.min(start + sizes.next().unwrap_or(SPLIT_PART_LEN));
         ranges.push(start..end);
         start = end;
     }
@@ -251,7 +252,7 @@ mod tests {
     #[test]
     fn parts_keep_valid_boundaries_and_always_cover_the_object() {
         const MIN: u64 = PART_LEN_MIN;
-        const MAX: u64 = SINGLE_COPY_LEN_MAX;
+        const MAX: u64 = SPLIT_PART_LEN;
         let ends = |size, sizes: &[u64]| {
             Vec::from_iter(part_ranges(size, sizes).iter().map(|range| range.end))
         };
@@ -259,6 +260,7 @@ mod tests {
         assert_eq!(ends(MIN + 1, &[1, MIN]), [MIN + 1]);
         assert_eq!(ends(MIN, &[MIN, 0]), [MIN]);
         assert_eq!(ends(MAX + 1, &[]), [MAX, MAX + 1]);
+        assert_eq!(ends(MAX + 1, &[MAX + 1]), [MAX + 1]);
         assert_eq!(ends(0, &[0]), [0]);
     }
 }

@@ -27,8 +27,6 @@ use crate::report::{FindingKind, Reporter};
 /// The delays before a version is sent again to the deployment that has deleted it.
 const RESTORE_BACKOFF: Backoff = Backoff::new(Duration::from_millis(250), Duration::from_secs(16));
 const RESTORE_RETRIES_MAX: u32 = 7;
-/// Larger versions are described with HEAD, because their data is then read in ranges.
-const SINGLE_READ_LEN_MAX: u64 = 5 << 30;
 /// How far this host's clock may be behind that of the source, in milliseconds.
 const CLOCK_SKEW_MAX_MS: u64 = 3_600_000;
 
@@ -199,8 +197,7 @@ impl KeyPair<'_> {
                 .put_delete_marker(&identity, self.copier.target_kind)
                 .await;
         }
-        let (mut version, body) = if identity.part_count() > 0 || listed.size > SINGLE_READ_LEN_MAX
-        {
+        let (mut version, body) = if identity.part_count() > 0 {
             let mut version = self.source.describe(Some(&listed.id)).await?;
             version.parts = self.source.describe_parts(&version).await?;
             (version, None)
