@@ -155,7 +155,7 @@ table! {
             labelled("Concurrent requests");
         /// How long a request may wait for a free request slot. It then fails with 503.
         REQUESTS_DEADLINE: Duration = duration!(such as "10s"), default("10s");
-        /// Age at which an incomplete multipart upload is aborted. A [lifecycle
+        /// Idle time after which a multipart upload is aborted. A [lifecycle
         /// rule](../use/lifecycle.md) that covers the upload takes precedence.
         STALE_UPLOADS_EXPIRY: Duration = duration!(such as "24h", at least "1s"), default("24h");
         /// Interval between scans for stale uploads.

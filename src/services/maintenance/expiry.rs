@@ -16,7 +16,7 @@ use crate::runner::{Extent, Job, JobError, JobRunner, Progress, Step};
 /// The delay after a set could not be read, unless the interval between passes is shorter.
 const RETRY_DELAY: Duration = Duration::from_secs(60);
 
-/// Periodically aborts the uploads that exceed the maximum age, in the sets assigned to this node.
+/// Periodically aborts the uploads that have been idle for too long, in the sets assigned to this node.
 pub(crate) async fn run(runner: Arc<JobRunner>, store: Arc<Store>) {
     let checkpoint = LocalCheckpoint::<Option<SetPass>>::load(&store, "jobs/upload-expiry").await;
     let job = ExpiryJob {
@@ -125,7 +125,7 @@ impl Job for ExpiryJob<'_> {
     }
 }
 
-/// Returns the time before which an upload must have started to be expired.
+/// Returns the time since which an upload must have been idle to be expired.
 fn expiry_cutoff(now: Timestamp, age_max: Duration) -> Timestamp {
     let age = u64::try_from(age_max.as_millis()).unwrap_or(u64::MAX);
     Timestamp::from_millis(now.as_millis().saturating_sub(age))

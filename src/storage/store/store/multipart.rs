@@ -207,8 +207,9 @@ impl<'a> Multipart<'a> {
             let checksum = metadata.checksums.pop();
             let extent = metadata.extents.first_mut().ok_or(Error::Damaged)?;
             extent.checksum = checksum;
+            let now = body.finished_at().unwrap_or(put.now);
             let part = Part {
-                modified: put.now,
+                modified: now,
                 extent: extent.clone(),
             };
             let change = WriteParams {
@@ -216,7 +217,7 @@ impl<'a> Multipart<'a> {
                 preconditions: &Preconditions::Unconditional,
                 etag: content.etag,
                 class: put.class,
-                now: put.now,
+                now,
                 metadata: &metadata,
                 context: None,
                 reserved_version: None,

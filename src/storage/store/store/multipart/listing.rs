@@ -239,7 +239,7 @@ impl<'a> Multipart<'a> {
         Ok(ListedUpload::Upload(name, upload_loc.id, upload))
     }
 
-    /// Aborts the uploads created before `before` in one page of a set, which is one of
+    /// Aborts the uploads that have been idle since `before`, in one page of a set, which is one of
     /// [`Expirer::assigned_sets`](crate::Expirer::assigned_sets). The first `position` is empty.
     ///
     /// The pages cover all buckets, including deleted ones. Uploads that a lifecycle rule covers
@@ -260,7 +260,9 @@ impl<'a> Multipart<'a> {
             let Some(bucket) = next_bucket(part, position).await? else {
                 return Ok(AbortedPage::default());
             };
-            let page = self.abort_page(part, bucket, position, before, now).await;
+            let page = self
+                .abort_page(part, bucket, position, Some(before), now)
+                .await;
             let mut page = page.unwrap_or_else(AbortedPage::from);
             let following = bucket.as_u64().checked_add(1);
             page.next = page.next.or(following.map(|id| id.to_be_bytes().to_vec()));
@@ -278,13 +280,10 @@ impl<'a> Multipart<'a> {
         Box::pin(async move {
             let mut aborted = 0;
             for part in &self.store.parts_in_use() {
-                let no_cutoff = Timestamp::from_millis(u64::MAX);
                 let mut next = Some(Vec::new());
                 let mut last_error = None;
                 while let Some(position) = next {
-                    let mut page = self
-                        .abort_page(part, bucket, &position, no_cutoff, now)
-                        .await?;
+                    let mut page = self.abort_page(part, bucket, &position, None, now).await?;
                     aborted += page.aborted;
                     last_error = page.errors.pop().or(last_error);
                     next = page.next;
@@ -295,13 +294,25 @@ impl<'a> Multipart<'a> {
         })
     }
 
-    /// Processes the bucket's uploads from the index key `position`.
+    /// Returns whether a part of an upload was stored at or after `time`.
+    async fn has_part_since(
+        self,
+        bucket: BucketId,
+        upload_loc: &UploadLocation,
+        time: Timestamp,
+    ) -> Result<bool, Error> {
+        let parts = self.list_parts(bucket, &upload_loc.key, upload_loc.id, 0, usize::MAX);
+        Ok(parts.await?.iter().any(|part| part.modified >= time))
+    }
+
+    /// Processes the bucket's uploads from the index key `position`. Those that were created or got
+    /// a part since `before` are kept.
     async fn abort_page(
         self,
         part: &Partition,
         bucket: BucketId,
         position: &[u8],
-        before: Timestamp,
+        before: Option<Timestamp>,
         now: Timestamp,
     ) -> Result<AbortedPage, Error> {
         let prefix = RecordKey::prefix(bucket, KeySpace::Uploads, "");
@@ -322,7 +333,7 @@ impl<'a> Multipart<'a> {
                 break;
             }
             page.scanned += 1;
-            if header.modified < before
+            if before.is_none_or(|before| header.modified < before)
                 && !part
                     .namespace
                     .set(upload_loc.upload.slot)
@@ -332,13 +343,19 @@ impl<'a> Multipart<'a> {
             }
         }
         let aborts = stream::iter(expired).map(|upload_loc| async move {
+            if let Some(before) = before
+                && self.has_part_since(bucket, &upload_loc, before).await?
+            {
+                return Ok(0);
+            }
             let set = part.namespace.set(upload_loc.upload.slot);
-            self.abort_upload_in(&set, &upload_loc, now).await
+            self.abort_upload_in(&set, &upload_loc, now).await?;
+            Ok::<u64, Error>(1)
         });
         let mut aborts = aborts.buffer_unordered(CONCURRENCY);
         while let Some(result) = aborts.next().await {
             match result {
-                Ok(()) => page.aborted += 1,
+                Ok(aborted) => page.aborted += aborted,
                 // It was completed or aborted concurrently.
                 Err(Error::NoSuchUpload) => {}
                 Err(error) => page.errors.push(error),
