@@ -107,6 +107,9 @@ impl Error {
             Self::File { source, .. } if source.kind() == io::ErrorKind::NotFound => {
                 return Some("If you meant a remote path, check the alias with `alias list`");
             }
+            Self::File { source, .. } if source.kind() == io::ErrorKind::InvalidFilename => {
+                return Some("Most file systems allow 255 bytes per name; choose a shorter one");
+            }
             _ => return None,
         };
         Some(if reason.contains("certificate") {

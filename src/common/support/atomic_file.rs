@@ -7,6 +7,10 @@ use std::path::{Path, PathBuf};
 
 use tempfile::{Builder, NamedTempFile};
 
+/// How many bytes of the destination's name start the temporary name, which must fit the file
+/// system's limit too.
+const TEMP_PREFIX_LEN_MAX: usize = 64;
+
 /// A file that appears at its path only when it is committed. Dropping it discards the contents.
 pub struct AtomicFile {
     temporary: NamedTempFile,
@@ -19,8 +23,17 @@ impl AtomicFile {
 
     /// Creates a temporary file next to `path`. It has `mode`, less the umask, from the start.
     pub fn create(path: &Path, mode: u32) -> io::Result<Self> {
-        let mut prefix = path.file_name().unwrap_or_default().to_owned();
-        prefix.push(".");
+        // Otherwise a name that is too long would fail only after all data has been written.
+        if let Err(error) = path.symlink_metadata()
+            && error.kind() == io::ErrorKind::InvalidFilename
+        {
+            return Err(error);
+        }
+        let name = path.file_name().unwrap_or_default().to_string_lossy();
+        let prefix = format!(
+            "{}.",
+            &name[..name.floor_char_boundary(TEMP_PREFIX_LEN_MAX)]
+        );
         let mut options = File::options();
         options.write(true).create_new(true).mode(mode);
         // Unlike `tempfile_in`, this keeps the random name out of error messages.
