@@ -8,12 +8,13 @@ use std::collections::BTreeSet;
 
 use admin_types::config::{ConfigHelp, ConfigHistoryEntry, KeyHelp};
 use auth::{Action, Identity, Resource};
-use cluster_state::{Command, Revision, SettingsChange};
+use cluster_state::{Command, FormatLevel, Revision, SettingsChange};
 use http::{HeaderValue, Method};
 use http_client::is_link_local_endpoint;
 use s3_types::{ErrorCode, Query, S3Error};
 use settings::table::{api, target};
 use settings::{Group, Key, Section, Settings, format_line, subsystems};
+use types::format_size;
 
 use crate::context::AdminContext;
 use crate::response::{AdminResponse, empty_response, format_time, json_response, with_warning};
@@ -309,9 +310,27 @@ async fn commit_settings(
 /// Restores the redacted secrets of new settings, and checks that nodes can apply them.
 fn validate(settings: &mut Settings, old: &Settings, ctx: &AdminContext) -> Result<(), S3Error> {
     settings.restore_secrets(old).map_err(config_error)?;
+    check_size(settings, ctx.state.format_level)?;
     check_new_endpoints(settings, old)?;
     let checked = ctx.deployment.validate_settings(settings);
     checked.map_err(|reason| config_error(settings.replace_env_names(&reason)))
+}
+
+/// Fails if the cluster state would reject the settings for their size.
+fn check_size(settings: &Settings, level: FormatLevel) -> Result<(), S3Error> {
+    let len = settings.to_string().len();
+    let max = cluster_state::Settings::text_len_max(level);
+    if len <= max {
+        return Ok(());
+    }
+    let remedy = if len <= cluster_state::Settings::text_len_max(FormatLevel::NEWEST) {
+        "To raise it, update all nodes, then run `sarsen admin update finalize`."
+    } else {
+        "Remove unused targets, or configure some with environment variables."
+    };
+    let max = format_size(max as u64);
+    let message = format!("The settings would have {len} bytes, and the limit is {max}. {remedy}");
+    Err(S3Error::new(ErrorCode::XMinioAdminConfigTooLarge, message))
 }
 
 /// Fails if new objects would survive fewer failures with validated settings.

@@ -129,8 +129,7 @@ pub fn map_propose_error(error: &ProposeError) -> S3Error {
         }
         CommandError::FormatLevelTooLow => return S3Error::invalid_request(cause.to_string()),
         CommandError::Full => {
-            let message = "The change, the settings or the built-in keyring would be too large.";
-            return S3Error::new(ErrorCode::XMinioAdminConfigTooLarge, message);
+            return S3Error::new(ErrorCode::XMinioAdminConfigTooLarge, cause.to_string());
         }
         CommandError::Limit(exceeded) => {
             let code = match exceeded.limit {

@@ -80,7 +80,9 @@ pub enum CommandError {
     #[error("nothing would change")]
     NoChange,
     /// The change exceeds a fixed limit: of one log entry, the settings or the built-in keyring.
-    #[error("the change, the settings or the built-in keyring would be too large")]
+    #[error(
+        "A limit would be exceeded: 3 MiB for one change, 1 MiB of settings, or 1,000 built-in master keys with 5,000 versions."
+    )]
     Full,
     /// The change exceeds a configurable limit.
     #[error("{0}")]

@@ -2,14 +2,15 @@
 
 use std::fmt;
 
+use drive::FormatLevel;
 use serde::{Deserialize, Serialize};
 
 use crate::command_error::CommandError;
 
 /// Number of revisions kept in the history.
 const HISTORY_MAX: usize = 20;
-/// Maximum size of one revision in bytes, which bounds the size of the history in a snapshot.
-const TEXT_LEN_MAX: usize = 16 << 10;
+/// Maximum size of the history's texts in bytes. Below format level 10, it is never reached.
+const HISTORY_LEN_MAX: usize = 4 << 20;
 
 /// The current settings and their history.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
@@ -49,24 +50,42 @@ pub enum SettingsChange {
 }
 
 impl Settings {
+    /// Returns the maximum size of one revision in bytes. A revision is one log entry.
+    pub fn text_len_max(level: FormatLevel) -> usize {
+        if level >= FormatLevel::V10 {
+            1 << 20
+        } else {
+            16 << 10
+        }
+    }
+
     pub(crate) fn apply(
         &mut self,
         change: &SettingsChange,
         id: u64,
         now_ms: u64,
+        level: FormatLevel,
     ) -> Result<(), CommandError> {
         match change {
             SettingsChange::Set(new) if new.id != self.current.id => Err(CommandError::Conflict),
-            SettingsChange::Set(new) if new.text.len() > TEXT_LEN_MAX => Err(CommandError::Full),
+            SettingsChange::Set(new) if new.text.len() > Self::text_len_max(level) => {
+                Err(CommandError::Full)
+            }
             SettingsChange::Set(new) => {
                 self.current = Revision {
                     id,
                     since_ms: now_ms,
                     text: new.text.clone(),
                 };
-                let extra = (self.history.len() + 1).saturating_sub(HISTORY_MAX);
-                self.history.drain(..extra);
                 self.history.push(self.current.clone());
+                let mut len = 0;
+                let newest = self.history.iter().rev().take(HISTORY_MAX);
+                let kept = newest.take_while(|revision| {
+                    len += revision.text.len();
+                    len <= HISTORY_LEN_MAX
+                });
+                let extra = self.history.len() - kept.count();
+                self.history.drain(..extra);
                 Ok(())
             }
             SettingsChange::ClearHistory(None) => {
@@ -87,6 +106,8 @@ impl Settings {
 mod tests {
     use super::*;
 
+    const LEVEL: FormatLevel = FormatLevel::V10;
+
     fn set(replaces: u64, text: &str) -> SettingsChange {
         SettingsChange::Set(Revision {
             id: replaces,
@@ -98,28 +119,32 @@ mod tests {
     #[test]
     fn only_one_of_two_concurrent_changes_applies() {
         let mut settings = Settings::default();
-        settings.apply(&set(0, "a"), 7, 1).unwrap();
+        settings.apply(&set(0, "a"), 7, 1, LEVEL).unwrap();
         assert_eq!(
-            settings.apply(&set(0, "b"), 8, 2),
+            settings.apply(&set(0, "b"), 8, 2, LEVEL),
             Err(CommandError::Conflict)
         );
-        settings.apply(&set(7, "b"), 9, 3).unwrap();
+        settings.apply(&set(7, "b"), 9, 3, LEVEL).unwrap();
         assert_eq!(
             (settings.current.text.as_str(), settings.current.since_ms),
             ("b", 3)
         );
-        let long = "x".repeat(TEXT_LEN_MAX + 1);
-        assert_eq!(
-            settings.apply(&set(9, &long), 10, 4),
-            Err(CommandError::Full)
-        );
+    }
+
+    #[test]
+    fn size_limit_depends_on_the_format_level() {
+        for (level, max) in [(FormatLevel::BASELINE, 16 << 10), (LEVEL, 1 << 20)] {
+            let apply = |len| Settings::default().apply(&set(0, &"x".repeat(len)), 1, 1, level);
+            assert_eq!(apply(max), Ok(()));
+            assert_eq!(apply(max + 1), Err(CommandError::Full));
+        }
     }
 
     #[test]
     fn history_keeps_recent_revisions_until_cleared() {
         let mut settings = Settings::default();
         for id in 1..=HISTORY_MAX as u64 + 5 {
-            settings.apply(&set(id - 1, "a"), id, 1).unwrap();
+            settings.apply(&set(id - 1, "a"), id, 1, LEVEL).unwrap();
         }
         let history_ids = |settings: &Settings| -> Vec<u64> {
             settings
@@ -130,11 +155,11 @@ mod tests {
         };
         assert_eq!(history_ids(&settings), (6..=25).collect::<Vec<_>>());
         let clear = SettingsChange::ClearHistory(Some(6));
-        settings.apply(&clear, 30, 1).unwrap();
-        let again = settings.apply(&clear, 31, 1);
+        settings.apply(&clear, 30, 1, LEVEL).unwrap();
+        let again = settings.apply(&clear, 31, 1, LEVEL);
         assert_eq!(again, Err(CommandError::NoSuchRevision));
         settings
-            .apply(&SettingsChange::ClearHistory(None), 32, 1)
+            .apply(&SettingsChange::ClearHistory(None), 32, 1, LEVEL)
             .unwrap();
         assert_eq!((history_ids(&settings), settings.current.id), (vec![], 25));
     }

@@ -211,7 +211,9 @@ impl State {
                 self.apply_together(changes, *now_ms, &|state, part| state.apply(index, part))?
             }
             Command::Settings { change, now_ms } => {
-                self.settings.make_mut().apply(change, revision, *now_ms)?
+                self.settings
+                    .make_mut()
+                    .apply(change, revision, *now_ms, self.format_level)?
             }
             Command::Keys(change) => self.keys.make_mut().apply(change, revision)?,
             Command::AddSessionKey { key, now_ms } => {

@@ -89,7 +89,15 @@ impl ClusterOp {
 
     /// Returns the limit for the request body, if it differs from the default.
     pub(crate) fn body_max(&self) -> Option<usize> {
-        matches!(self, Self::ImportIam(_) | Self::ImportBuckets(_)).then_some(ARCHIVE_MAX)
+        use config::ConfigOp::{Import, Set, Validate};
+        // An export of the settings is several times their size, because it has all defaults.
+        let is_import = matches!(
+            self,
+            Self::ImportIam(_)
+                | Self::ImportBuckets(_)
+                | Self::Settings(Import { .. } | Set { .. } | Validate)
+        );
+        is_import.then_some(ARCHIVE_MAX)
     }
 
     pub(crate) async fn handle(self, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
