@@ -367,7 +367,7 @@ fn parse_user(
         let name = field.text()?;
         if name.len() < ACCESS_KEY_LEN_MIN || AccessKey::parse(&name).is_none() {
             return Err(field.error(format!(
-                "expected {ACCESS_KEY_LEN_MIN} to {} bytes without spaces, `,` or `=`",
+                "expected {ACCESS_KEY_LEN_MIN} to {} bytes without `,`, `=`, or spaces at either end",
                 AccessKey::LEN_MAX
             )));
         }

@@ -12,6 +12,7 @@ use types::Epoch;
 
 use crate::command::Command;
 use crate::command_error::CommandError;
+use crate::credential::Credential;
 use crate::error::ProposeError;
 use crate::handle::ClusterState;
 use crate::identities::IdentityChange;
@@ -71,6 +72,7 @@ impl Command {
             Self::IfUnchanged { command, .. } => command.required_level().max(FormatLevel::V10),
             Self::Identity { change, .. } => change.required_level(),
             Self::SetBucketSetting { setting, .. } => setting.required_level(),
+            Self::SetRoot { credential, .. } => credential.required_level(),
             Self::IdentityBatch { .. } | Self::Sites(SiteChange::ConfirmAccess { .. }) => {
                 FormatLevel::V10
             }
@@ -97,7 +99,6 @@ impl Command {
             | Self::GrantLeases { .. }
             | Self::AdmitDrive { .. }
             | Self::ActivateDrive { .. }
-            | Self::SetRoot { .. }
             | Self::PresentRoot { .. }
             | Self::CreateBucket { .. }
             | Self::BeginDeleteBucket { .. }
@@ -149,8 +150,9 @@ impl IdentityChange {
             Self::RevokeSession { .. } | Self::BindLdapGroup { .. } | Self::BindIssuer { .. } => {
                 FormatLevel::V10
             }
-            Self::SetUser { .. }
-            | Self::SetSecret { .. }
+            Self::SetUser { credential, .. } => credential.required_level(),
+            Self::SetServiceAccount { key, .. } => key.credential.required_level(),
+            Self::SetSecret { .. }
             | Self::SetLdapUser { .. }
             | Self::RecordLdapLookups { .. }
             | Self::EnableUser { .. }
@@ -158,7 +160,6 @@ impl IdentityChange {
             | Self::RevokeSessions { .. }
             | Self::RevokeFederatedSessions { .. }
             | Self::RevokeSessionsOfKind { .. }
-            | Self::SetServiceAccount { .. }
             | Self::RemoveServiceAccount { .. }
             | Self::SetPolicy { .. }
             | Self::RemovePolicy { .. }
@@ -167,6 +168,17 @@ impl IdentityChange {
             | Self::RemoveGroupMembers { .. }
             | Self::EnableGroup { .. }
             | Self::RemoveGroup { .. } => FormatLevel::BASELINE,
+        }
+    }
+}
+
+impl Credential {
+    /// A node of level 9 cannot authenticate an access key that has a space.
+    fn required_level(&self) -> FormatLevel {
+        if self.access_key.contains(' ') {
+            FormatLevel::V10
+        } else {
+            FormatLevel::BASELINE
         }
     }
 }

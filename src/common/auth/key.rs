@@ -6,7 +6,7 @@ use subtle::ConstantTimeEq;
 use zeroize::Zeroizing;
 
 /// The public half of a credential: 1 to 128 bytes of visible characters other than `,` and `=`,
-/// which delimit it in an `Authorization` header.
+/// which delimit it in an `Authorization` header. It may have spaces, except at its ends.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AccessKey(String);
 
@@ -16,9 +16,9 @@ impl AccessKey {
 
     /// Parses an access key. Returns `None` if its length or a character is invalid.
     pub fn parse(text: &str) -> Option<Self> {
-        let legal = |c: char| is_visible(c) && c != ',' && c != '=';
+        let legal = |c: char| c == ' ' || is_visible(c) && c != ',' && c != '=';
         let fits = !text.is_empty() && text.len() <= Self::LEN_MAX;
-        (fits && text.chars().all(legal)).then(|| Self(text.to_owned()))
+        (fits && text.trim() == text && text.chars().all(legal)).then(|| Self(text.to_owned()))
     }
 
     /// Generates a key of upper-case letters and digits, like those of AWS, from random bytes.
@@ -110,7 +110,10 @@ mod tests {
             "",
             "a,b",
             "a=b",
-            "a b",
+            " a",
+            "a ",
+            "a\tb",
+            "a\u{a0}b",
             "a\u{a0}",
             "a\u{202e}",
             "a\n",
@@ -123,6 +126,7 @@ mod tests {
             "AKIAIOSFODNN7EXAMPLE",
             "a/b+c",
             "büro",
+            "Jane  Doe",
             &"a".repeat(128),
         ] {
             assert!(AccessKey::parse(good).is_some(), "{good}");

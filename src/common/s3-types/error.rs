@@ -150,7 +150,7 @@ codes! {
     XMinioAdminConfigTooLarge BAD_REQUEST "The request body exceeds the maximum allowed size."
     XMinioAdminGroupNotEmpty BAD_REQUEST "The specified group is not empty - cannot remove it. (Specified group is not empty - cannot remove it)"
     XMinioAdminInvalidAccessKey BAD_REQUEST "The access key is invalid. Use 3 to 128 bytes of printable characters, without commas, \
-         equals signs or spaces."
+         equals signs, or spaces at either end."
     XMinioAdminInvalidArgument BAD_REQUEST "An argument is missing or invalid."
     XMinioAdminInvalidSecretKey BAD_REQUEST "The secret key is invalid. Use 8 to 256 characters."
     XMinioAdminNoSuchAccessKey NOT_FOUND "The specified access key does not exist."

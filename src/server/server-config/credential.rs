@@ -59,9 +59,11 @@ pub(crate) fn root(
 }
 
 fn validate(user: &Variable, secret: &Variable) -> Result<Credential, Error> {
-    let illegal = |c: char| c.is_whitespace() || c.is_control() || matches!(c, '=' | ',' | '/');
-    if user.value.chars().count() < ACCESS_KEY_LEN_MIN || user.value.contains(illegal) {
-        let rule = "at least 3 characters, without spaces, '=', ',' or '/'";
+    let illegal =
+        |c: char| c.is_whitespace() && c != ' ' || c.is_control() || matches!(c, '=' | ',' | '/');
+    let name = user.value.as_str();
+    if name.chars().count() < ACCESS_KEY_LEN_MIN || name.contains(illegal) || name.trim() != name {
+        let rule = "at least 3 characters, without '=', ',', '/' or outer spaces";
         return Err(user.error(format!("the root user must have {rule}")));
     }
     if secret.value.chars().count() < SECRET_KEY_LEN_MIN {
@@ -104,7 +106,8 @@ mod tests {
 
     #[test]
     fn rejects_incomplete_or_short_credentials() {
-        let rule = "the root user must have at least 3 characters, without spaces, '=', ',' or '/'";
+        let rule =
+            "the root user must have at least 3 characters, without '=', ',', '/' or outer spaces";
         let table = [
             (
                 &[("MINIO_ROOT_USER", "root")][..],
