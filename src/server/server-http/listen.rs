@@ -5,6 +5,7 @@
 
 mod handshake;
 mod header_case;
+mod large_head;
 mod request;
 mod socket;
 mod timeouts;
@@ -29,6 +30,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use iam::{ClientCertificate, IncomingBody};
+use large_head::LargeHeadStream;
 use parking_lot::Mutex;
 use request::{InFlightGuard, respond};
 use rustix::io::Errno;
@@ -465,6 +467,7 @@ impl<S: Service> HttpServer<S> {
             metrics,
             self.current_timeouts(),
         );
+        let stream = LargeHeadStream::new(stream, Arc::clone(&activity));
         let verified = VerifiedClient::default();
         let service = service_fn(|request: Request<Incoming>| {
             let mut request = request.map(IncomingBody::Connection);

@@ -209,12 +209,9 @@ async fn rejects_oversized_headers() {
             .await
             .starts_with("HTTP/1.1 200 ")
     );
-    assert!(
-        server
-            .round_trip(&head(HEADER_LEN_MAX))
-            .await
-            .starts_with("HTTP/1.1 431 ")
-    );
+    let rejection = server.round_trip(&head(HEADER_LEN_MAX)).await;
+    assert!(rejection.starts_with("HTTP/1.1 400 "));
+    assert!(rejection.contains("<Code>RequestHeaderSectionTooLarge</Code>"));
 }
 
 #[tokio::test]

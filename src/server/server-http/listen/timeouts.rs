@@ -51,6 +51,8 @@ pub(crate) struct Activity {
     /// The bytes of response bodies that have been buffered since the last flush.
     unflushed: AtomicUsize,
     flushed: AtomicWaker,
+    /// Set from the start of a request until its whole response has been flushed.
+    unsent_response: AtomicBool,
 }
 
 const IDLE: u8 = 0;
@@ -66,6 +68,7 @@ impl Activity {
             large_response: AtomicBool::new(false),
             unflushed: AtomicUsize::new(0),
             flushed: AtomicWaker::new(),
+            unsent_response: AtomicBool::new(false),
         }
     }
 
@@ -73,6 +76,12 @@ impl Activity {
     pub(crate) fn begin_request(&self) {
         self.connection.begin_request();
         self.phase.store(BUSY, Ordering::Relaxed);
+        self.unsent_response.store(true, Ordering::Relaxed);
+    }
+
+    /// Returns whether any of the service's response is still to be written.
+    pub(crate) fn has_unsent_response(&self) -> bool {
+        self.unsent_response.load(Ordering::Relaxed)
     }
 
     /// Records that the server is shutting down, so that closing does not wait for the client.
@@ -115,6 +124,8 @@ impl Activity {
     fn record_flush(&self) {
         self.connection.release_written();
         self.unflushed.store(0, Ordering::Relaxed);
+        self.unsent_response
+            .store(self.is_busy(), Ordering::Relaxed);
         self.flushed.wake();
     }
 
