@@ -209,7 +209,7 @@ def service_account_is_limited_by_parent_policy(server):
     name, _ = new_user(server, "readwrite")
     owner = admin(server, name, SECRET)
     for wrong, code in [
-        ({"access_key": "a b c", "secret_key": SECRET}, "XMinioAdminInvalidAccessKey"),
+        ({"access_key": "a\tbc", "secret_key": SECRET}, "XMinioAdminInvalidAccessKey"),
         ({"access_key": "abcd", "secret_key": "short"}, "XMinioAdminInvalidSecretKey"),
         ({"access_key": name, "secret_key": SECRET}, "XMinioIAMServiceAccountNotAllowed"),
         ({"access_key": USER, "secret_key": SECRET}, "XMinioInvalidIAMCredentials"),

@@ -19,7 +19,7 @@ def test_invalid_users_and_policies_are_rejected(server):
     root, valid = admin(server), policy(statement("Allow", ["s3:*"], "*"))
     for name, secret, code in [
         ("ab", SECRET, "XMinioAdminInvalidAccessKey"),
-        ("a b c", SECRET, "XMinioAdminInvalidAccessKey"),
+        (" abc", SECRET, "XMinioAdminInvalidAccessKey"),
         ("a=bc", SECRET, "XMinioAdminInvalidAccessKey"),
         ("short", "1234567", "XMinioAdminInvalidSecretKey"),
         ("long", "1" * 257, "XMinioAdminInvalidSecretKey"),

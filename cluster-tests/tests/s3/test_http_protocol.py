@@ -55,7 +55,7 @@ def test_expect_continue_is_accepted_or_rejected_before_the_body(server):
         (200, True),
         "an empty body gets no 100 Continue, so the connection must close for botocore",
     )
-    huge = f"Content-Length: {6 << 30}\r\nExpect: 100-continue\r\n\r\n".encode()
+    huge = f"Content-Length: {(5 << 40) + 1}\r\nExpect: 100-continue\r\n\r\n".encode()
     table = [
         (
             "a wrong secret",
@@ -65,7 +65,7 @@ def test_expect_continue_is_accepted_or_rejected_before_the_body(server):
         ),
         ("no such bucket", request_head(server, "PUT", "/not-there/k", payload=DATA) + length, 404, "NoSuchBucket"),
         (
-            "6 GiB",
+            "more than 5 TiB",
             request_head(server, "PUT", f"/{bucket}/k", payload_hash="UNSIGNED-PAYLOAD") + huge,
             400,
             "EntityTooLarge",
