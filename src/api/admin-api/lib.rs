@@ -49,6 +49,7 @@ pub use node_op::events::BacklogOp;
 pub use node_op::heal::{
     HealJobError, HealOp, HealReport, HealRequest, HealScope, HealState, HealedKey,
 };
+pub use node_op::import::ImportOp;
 pub use node_op::layout::LayoutOp;
 pub use node_op::metrics::{MetricsRequest, metric_kinds};
 pub use node_op::monitoring::{AssumedFailures, FaultMapRequest, HistoryRequest};

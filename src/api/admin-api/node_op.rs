@@ -4,6 +4,7 @@ pub(crate) mod damage;
 pub(crate) mod diagnostics;
 pub(crate) mod events;
 pub(crate) mod heal;
+pub(crate) mod import;
 pub(crate) mod layout;
 pub(crate) mod metrics;
 pub(crate) mod monitoring;
@@ -25,6 +26,7 @@ use crate::node_op::damage::DamageOp;
 use crate::node_op::diagnostics::DiagnosticOp;
 use crate::node_op::events::BacklogOp;
 use crate::node_op::heal::{HealOp, parse_heal};
+use crate::node_op::import::ImportOp;
 use crate::node_op::layout::LayoutOp;
 use crate::node_op::monitoring::{FaultMapRequest, HistoryRequest};
 use crate::node_op::update::{RolloutOptions, ServiceReply, UpdateOp, parse_options};
@@ -96,6 +98,8 @@ pub enum NodeOp {
     ForceUnlock(BTreeSet<String>),
     /// Shows or changes the layout.
     Layout(LayoutOp),
+    /// Shows or controls the import of MinIO's drives.
+    Import(ImportOp),
     /// Describes the parity of stored versions.
     ParityStatus,
     /// Gives all stored versions the configured parity.
@@ -174,6 +178,9 @@ impl NodeOp {
         }
         if let Some(op) = DamageOp::parse(method, path, query)? {
             return Ok(Some(Self::Damage(op)));
+        }
+        if let Some(op) = ImportOp::parse(method, path, query) {
+            return Ok(Some(Self::Import(op)));
         }
         if let Some(op) = LayoutOp::parse(method, path, query) {
             return Ok(Some(Self::Layout(op)));
@@ -266,7 +273,9 @@ impl NodeOp {
             Self::MetricsHistory(_) => &[Action::ServerInfo, Action::Prometheus],
             Self::ListJobs => &[Action::Heal],
             Self::ParityStatus => &[Action::ServerInfo, Action::ConfigUpdate],
-            Self::ControlJobs | Self::ApplyParity { .. } => &[Action::ConfigUpdate],
+            Self::ControlJobs | Self::ApplyParity { .. } | Self::Import(_) => {
+                &[Action::ConfigUpdate]
+            }
             Self::TopTenants(_) => &[Action::ServerInfo, Action::ConfigUpdate],
         }
     }

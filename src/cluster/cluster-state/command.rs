@@ -16,6 +16,7 @@ use crate::command_error::CommandError;
 use crate::credential::Credential;
 use crate::format_level::LeveledCommand;
 use crate::identities::{AssignMode, IdentityChange};
+use crate::import::ImportRecord;
 use crate::jobs::JobsChange;
 use crate::keys::KeysChange;
 use crate::limits::{Limits, Principal};
@@ -245,6 +246,8 @@ pub enum Command {
         /// How far the node is.
         progress: SetupProgress,
     },
+    /// Replaces the record of the import with its direct successor.
+    SetImport(Box<ImportRecord>),
     /// Sets or removes the rate limit of a user or bucket.
     SetRateLimit {
         /// Whether `name` is a user or a bucket.
@@ -329,6 +332,7 @@ impl Command {
             | Self::Jobs(_)
             | Self::BulkJob { .. }
             | Self::RecordSetup { .. }
+            | Self::SetImport(_)
             | Self::SetRateLimit { .. }
             | Self::RaiseFormatLevel { .. }
             | Self::AddSessionKey { .. } => self,

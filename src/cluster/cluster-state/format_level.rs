@@ -77,6 +77,7 @@ impl Command {
                 FormatLevel::V10
             }
             Self::Sites(SiteChange::LinkToPrimary { .. } | SiteChange::FailOver { .. })
+            | Self::SetImport(_)
             | Self::RotateSecret(_) => FormatLevel::V10,
             Self::SetRegistry(_)
             | Self::ChangeDrives { .. }

@@ -301,6 +301,22 @@ fn setup_commands_apply_without_losing_a_field() {
 }
 
 #[test]
+fn import_record_keeps_its_fields_and_is_replaced_only_by_its_successor() {
+    let commands = include_str!("golden/level-10/import.jsonl");
+    let mut state = apply_commands(1000, commands);
+    assert_preserves(&state, r#"{"import":{"phase":"incomplete"}}"#);
+    for line in commands.lines() {
+        let rejected = Err(crate::CommandError::Conflict);
+        assert_eq!(state.apply(2000, &parse(line)), rejected);
+    }
+    let phases = r#"["none","importing","incomplete","complete","merging","freeing","freed"]"#;
+    assert_preserves(
+        &parse::<Vec<admin_types::import::ImportPhase>>(phases),
+        phases,
+    );
+}
+
+#[test]
 fn secret_rotation_applies_without_losing_a_field() {
     let state = apply_commands(1000, include_str!("golden/level-10/secret-rotation.jsonl"));
     let expected = r#"{"generation":1,"version":5,"has_older_credentials":false,

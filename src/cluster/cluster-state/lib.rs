@@ -59,6 +59,7 @@ mod golden;
 mod grants;
 mod handle;
 mod identities;
+mod import;
 mod indexed_map;
 mod jobs;
 mod keys;
@@ -114,6 +115,7 @@ pub use identities::{
     LookupFailure, LookupOutcome, NamedPolicy, PolicyTarget, RevocationTarget, ServiceAccount,
     Suspension, User, is_distinguished_name, link_policy,
 };
+pub use import::ImportRecord;
 pub use indexed_map::{IndexKey, IndexedMap, IndexedRecord, Usage};
 pub use jobs::{Jobs, JobsChange};
 pub use keys::{

@@ -17,6 +17,7 @@ use crate::command::{Command, LeaseGrant};
 use crate::command_error::CommandError;
 use crate::credential::Credential;
 use crate::identities::{Identities, IdentityChange};
+use crate::import::ImportRecord;
 use crate::indexed_map::IndexedMap;
 use crate::jobs::Jobs;
 use crate::keys::MasterKeyState;
@@ -135,6 +136,9 @@ pub struct State {
     /// Which setup files have been applied.
     #[serde(default, skip_serializing_if = "SetupRecord::is_initial")]
     pub setup: Shared<SetupRecord>,
+    /// The import of MinIO's drives.
+    #[serde(default, skip_serializing_if = "ImportRecord::is_initial")]
+    pub import: Shared<ImportRecord>,
 }
 
 impl State {
@@ -233,6 +237,7 @@ impl State {
                 digest,
                 progress,
             } => self.setup.make_mut().record(*node, digest, *progress),
+            Command::SetImport(next) => self.set_import(next)?,
             Command::SetRateLimit { scope, name, limit } => {
                 self.set_rate_limit(*scope, name, *limit)
             }

@@ -258,6 +258,14 @@ checks! {
         "Unless its drives and state directory are erased, run `sarsen admin secret rotate`.";
     SetupFailed, "setup-failed", Warning,
         "Correct the cause that the node logs with `failed to apply the setup file`.";
+    ImportUnfinished, "import-unfinished", Critical,
+        "Run `sarsen admin import status`.";
+    MinioHasWritten, "minio-has-written", Warning,
+        "Stop MinIO. To add its writes, run `sarsen admin import repeat`; `sarsen admin import \
+         status` shows how to discard them.";
+    ImportNotFreed, "import-not-freed", Notice,
+        "Review `sarsen admin import status`. When you no longer need to go back to MinIO, run \
+         `sarsen admin import free`.";
     RootCredentialMismatch, "root-credential-mismatch", Notice,
         "Configure the current root credential on the node, and keep a copy: only the current \
          password recovers the drives if the state directory is lost. The log gives the reason.";

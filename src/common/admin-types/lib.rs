@@ -39,6 +39,7 @@ pub mod heal;
 pub mod history;
 pub mod iam;
 pub mod iam_archive;
+pub mod import;
 pub mod info;
 pub mod jobs;
 pub mod kms;

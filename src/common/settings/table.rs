@@ -60,6 +60,9 @@ table! {
         /// Same as `--metadata-dir`: a directory
         /// [on an SSD](../deploy/sizing.md#metadata-on-an-ssd) for the index and the Raft log.
         METADATA_DIR: PathBuf = path();
+        /// Same as `--import-move`: [delete MinIO's objects](../import-from-minio.md#without-room-for-both)
+        /// as they are imported.
+        IMPORT_MOVE: bool = switch(), default("off");
         /// 32 bytes in hex or base64, the same on every node. Change it only with `admin secret rotate`.
         CLUSTER_SECRET: String = secret(), file(), unset("generated at the first start");
         /// Accept drives in memory (tmpfs). For tests only.

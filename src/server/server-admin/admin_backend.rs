@@ -36,7 +36,7 @@ use auth::Session;
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt, join_all};
 use proto::{Method, admin as pb};
-use s3_types::S3Error;
+use s3_types::{ErrorCode, S3Error};
 use serde::de::DeserializeOwned;
 use server_config::Config;
 use server_host::interfaces;
@@ -275,6 +275,11 @@ async fn dispatch(
         NodeOp::ForceUnlock(paths) => service::force_unlock(&paths, admin, ctx).boxed().await,
         NodeOp::TopLocks(count_max) => service::top_locks(count_max, admin, ctx).boxed().await,
         NodeOp::Layout(op) => layouts::handle(op, admin, ctx).boxed().await,
+        NodeOp::Import(op) => {
+            let import = admin.node.import.get();
+            let import = import.ok_or(ErrorCode::ServiceUnavailable)?;
+            import.handle(op, ctx).await
+        }
         NodeOp::ParityStatus => parity::status(&admin.node),
         NodeOp::ApplyParity { dry_run: true, .. } => {
             parity::preview(&admin.node, ctx).boxed().await

@@ -16,6 +16,7 @@ use std::time::Duration;
 use admin_types::advisor::{Check, Report};
 use admin_types::events::{LogTargetStatus, TargetStatus};
 use admin_types::iam::PublicAccess;
+use admin_types::import::ImportPhase;
 use admin_types::jobs::JobKind;
 use drive::{NEARLY_FULL_PERCENT, Status};
 use health::{NodeRisk, Uncertainty};
@@ -63,6 +64,7 @@ pub(crate) fn evaluate(facts: &Facts) -> Report {
         check_log_targets,
         check_replication,
         check_updates,
+        check_import,
         check_configuration,
     ] {
         check(facts, &mut findings);
@@ -571,6 +573,26 @@ fn check_updates(facts: &Facts, findings: &mut Findings) {
             "",
             format!("nodes run different versions: {versions}"),
         );
+    }
+}
+
+fn check_import(facts: &Facts, findings: &mut Findings) {
+    for import in facts.nodes.values().map(|node| &node.import) {
+        if import.phase.is_partial() {
+            let message = "clients get 503, because the import of MinIO's drives is unfinished";
+            findings.add(Check::ImportUnfinished, "", message);
+        } else if import.phase == ImportPhase::Complete {
+            let message = format!(
+                "the import is finished, and MinIO's files still take space. Versions found: {}. \
+                 Not imported: {}. Notes: {}",
+                import.versions, import.missing.count, import.notes.count
+            );
+            findings.add(Check::ImportNotFreed, "", message);
+        }
+        for drive in &import.changed_drives {
+            let condition = "MinIO has written since the import";
+            findings.add_to_group(Check::MinioHasWritten, "drive", drive, condition);
+        }
     }
 }
 

@@ -131,6 +131,11 @@ async fn execute(
         Request::TestNetwork(request) => {
             Response::TestNetwork(network::receive(node, decode(request.duration_ns)?).await)
         }
+        Request::Import(pb::ImportRequest { request }) => {
+            let import = node.import.get().ok_or("the node is starting")?;
+            let response = import.serve_peer(request).await?;
+            Response::Import(pb::ImportResponse { response })
+        }
         Request::Download(request) => Response::Download(pb::DownloadResponse {
             data: network::send(decode(request.len)?)?.into(),
         }),

@@ -150,6 +150,10 @@ pub(crate) struct ServerFlags {
     /// drives cannot be used without it afterwards.
     #[arg(long, value_name = "DIR")]
     pub(crate) metadata_dir: Option<PathBuf>,
+    /// When importing MinIO's drives, delete each object from them once its copy is verified. MinIO
+    /// cannot be used again.
+    #[arg(long)]
+    pub(crate) import_move: bool,
     #[arg(long, hide = true)]
     pub(crate) config: Option<String>,
     #[arg(short = 'C', long, hide = true)]

@@ -129,6 +129,8 @@ pub struct Config {
     pub state_dir: Option<PathBuf>,
     /// The directory for the index and the Raft log of this node's drives.
     pub metadata_dir: Option<PathBuf>,
+    /// Whether the import of MinIO's drives deletes the objects that it has copied.
+    pub import_move: bool,
     /// The user's home directory, which holds the node's records if there is no state directory.
     pub home_dir: Option<PathBuf>,
     /// The cluster secret, if it is configured rather than generated.
@@ -246,6 +248,7 @@ fn build_config(flags: &Flags, vars: &Variables) -> Result<Config, Error> {
         state_dir: vars.optional(&general::STATE_DIR)?,
         metadata_dir: (flags.server.metadata_dir.clone())
             .or(vars.optional(&general::METADATA_DIR)?),
+        import_move: flags.server.import_move || vars.get(&general::IMPORT_MOVE)?,
         home_dir: vars.value_by_full_name("HOME").map(PathBuf::from),
         cluster_secret: cluster_secret(vars)?,
         keys: keys::read(vars, key_servers::read(vars, certs_dir, &mut warnings)?)?,

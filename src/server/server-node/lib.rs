@@ -16,6 +16,7 @@ pub mod cluster;
 pub mod drive_space;
 pub mod drives;
 pub mod heal_jobs;
+pub mod import;
 mod job_report;
 pub mod keyring;
 pub mod layout_facts;

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 
 use admin_types::advisor::Check;
 use admin_types::events::TargetStatus;
@@ -43,6 +43,7 @@ use crate::drives::layout_view::LayoutView;
 use crate::drives::sharing::{SpaceShare, space_shares};
 use crate::drives::status::drive_report;
 use crate::heal_jobs::HealJobs;
+use crate::import::DriveImport;
 use crate::node_admin_client::NodeAdminClient;
 use crate::node_health::ReportCache;
 use crate::rebuild::scan_progress;
@@ -115,6 +116,8 @@ pub struct LocalNode {
     pub configured_root: Option<Credential>,
     /// The outcome of applying the setup file.
     pub setup: Mutex<SetupStatus>,
+    /// The import of MinIO's drives. Set before the node serves requests.
+    pub import: OnceLock<Arc<dyn DriveImport>>,
     /// Takes CPU and memory profiles.
     pub profiler: Profiler,
     /// The metrics of the last day.
@@ -359,7 +362,7 @@ impl LocalNode {
     }
 
     /// Returns the total and the free bytes for `STANDARD` objects, without parity.
-    pub(crate) fn usable_space(&self) -> (u64, u64) {
+    pub fn usable_space(&self) -> (u64, u64) {
         let (view, mut shares) = (self.layout_view(), space_shares(&self.drive_reports()));
         shares.retain(|drive, share| {
             share.total > 0
@@ -441,6 +444,7 @@ impl MonitoredNode for LocalNode {
             is_leader: self.cluster_state.is_leader(),
             staleness_secs: self.cluster_state.staleness().as_secs(),
             setup_failed,
+            import: self.import_summary(),
             root_mismatch: mismatch_reason(self, &state).is_some(),
             node_ca: self.node_ca.version(),
             secret_generation: self.cluster_state.view().secret.generation,

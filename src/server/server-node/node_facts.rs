@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use admin_types::events::{LogTargetStatus, TargetStatus};
+use admin_types::import::ImportStatus;
 use admin_types::jobs::{JobKind, JobState};
 use drive::used_percent;
 use futures_util::future::BoxFuture;
@@ -86,6 +87,8 @@ pub struct NodeFacts {
     pub has_unfinished_rotation: bool,
     /// Whether its setup file is not applied. The error is left out, because it can name users.
     pub has_setup_failed: bool,
+    /// The import of MinIO's drives. Only this node's drives are listed as changed.
+    pub import: ImportStatus,
     /// The buckets with ACLs disabled for which it has recently received `public-read`.
     pub ignored_acl_buckets: Vec<String>,
     /// Its report on the layout, if it is the Raft leader.
@@ -195,6 +198,11 @@ impl LocalNode {
                 certificate_expiry_s: self.certificate_expiry_s(),
                 has_secret_on_drives: self.topology.has_secret_on_drives(),
                 has_setup_failed,
+                import: ImportStatus {
+                    // It can name buckets and objects.
+                    blocker: None,
+                    ..self.import_summary()
+                },
                 layout,
                 ignored_acl_buckets: self
                     .ignored_acls

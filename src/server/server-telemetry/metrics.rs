@@ -7,6 +7,7 @@ mod bucket_requests;
 mod events;
 mod history;
 mod host;
+mod import;
 mod jobs;
 mod page;
 mod peers;

@@ -271,6 +271,7 @@ mod tests {
             let heal = HealSnapshot::default();
             MetricsSnapshot {
                 remote_drives: Vec::new(),
+                import: Default::default(),
                 usable_bytes: (0, 0),
                 nodes: (1, 1),
                 peers: None,

@@ -126,7 +126,8 @@ fn is_page_load<B>(request: &Request<B>) -> bool {
         && !headers.contains_key(AUTHORIZATION)
 }
 
-fn starting_response<B>(request: &Request<B>, reason: &str) -> Response<Full<Bytes>> {
+/// Returns the response of a node that is live but not ready. `reason` completes "This node is".
+pub fn starting_response<B>(request: &Request<B>, reason: &str) -> Response<Full<Bytes>> {
     if let Some(probe) = Probe::parse(request.uri().path(), request.uri().query()) {
         return probe_response(probe, &HealthView::default(), None);
     }

@@ -492,6 +492,7 @@ fn build_node(
             delays_readiness: config.setup_file.is_some(),
             error: None,
         }),
+        import: Default::default(),
         profiler: Profiler::default(),
         samples: Default::default(),
         advisor_results: Default::default(),

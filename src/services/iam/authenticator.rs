@@ -188,7 +188,9 @@ impl Iam {
     fn check_enabled(&self, key_owner: &AccessKeyOwner, now: Timestamp) -> Result<(), S3Error> {
         let reason = match key_owner.provider() {
             _ if self.root_disabled.load(Ordering::Relaxed)
-                && matches!(key_owner.owner, Owner::Root) =>
+                && matches!(key_owner.owner, Owner::Root)
+                // The import acts as root, and no other administrator may have arrived yet.
+                && !self.cluster_state.view().import.phase.is_partial() =>
             {
                 "Root access is disabled by API_ROOT_ACCESS=off or `api root_access=off`; use another administrator."
             }

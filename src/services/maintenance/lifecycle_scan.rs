@@ -89,11 +89,13 @@ struct SavedScan {
 
 impl LifecycleJob {
     /// Returns the rules that this site applies. A standby receives their effects from its primary.
+    /// None apply to the partial copy of an import.
     fn active_rules(&self) -> BTreeMap<BucketId, Rules> {
         let state = self.cluster_state.view();
         let buckets = state.buckets.find(IndexKey::HasLifecycle);
+        let is_active = !state.is_standby() && !state.import.phase.is_partial();
         buckets
-            .filter(|(_, bucket)| !state.is_standby() && !bucket.deleting)
+            .filter(|(_, bucket)| is_active && !bucket.deleting)
             .filter_map(|(_, bucket)| Some((bucket.id(), bucket.lifecycle.clone()?)))
             .collect()
     }

@@ -10,8 +10,9 @@ use super::body::{
 };
 use crate::{
     access, access_keys as keys, advisor, batch, buckets, bulk, config, damage, diagnostics,
-    events, fault_map, heal, history, iam, iam_archive, info, jobs, kms, layout, lifecycle, links,
-    node_ca, parity, pools, replication, secret, service, speed_test, standby, tenants, update,
+    events, fault_map, heal, history, iam, iam_archive, import, info, jobs, kms, layout, lifecycle,
+    links, node_ca, parity, pools, replication, secret, service, speed_test, standby, tenants,
+    update,
 };
 
 type ByName<T> = BTreeMap<String, T>;
@@ -469,6 +470,18 @@ pub(super) const ROUTES: &[Route] = routes! {
         /// Starts to give all stored objects the configured parity. Needs `force` to lower it.
         POST "parity/apply" ["ConfigUpdate"] "force=boolean dry-run=boolean",
             Empty => parity::ParityPlan;
+    }
+
+    "Import from MinIO" {
+        /// Describes the import of the MinIO drives that the deployment was started on.
+        GET "import/status" ["ConfigUpdate"], Empty => import::ImportStatus;
+        /// Accepts the loss of what the status lists. `list` must be its current `listId`.
+        POST "import/accept" ["ConfigUpdate"] "list!", Empty => Empty;
+        /// Starts another pass. Once clients are served, it keeps their changes.
+        POST "import/repeat" ["ConfigUpdate"] "apply-lifecycle=boolean accept-differences=boolean",
+            Empty => Empty;
+        /// Starts to delete MinIO's files. If something is missing, `discard` must be the `listId`.
+        POST "import/free" ["ConfigUpdate"] "discard", Empty => Empty;
     }
 
     "Decommission and rebalance" {

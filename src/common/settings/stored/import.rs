@@ -40,6 +40,12 @@ impl ExportEntry<'_> {
         Section::parse(self.section).ok()?.key(&self.key).ok()
     }
 
+    fn apply_to(&self, settings: &mut Settings) -> Result<(), ConfigError> {
+        let pair = (self.key.as_str(), self.value.as_str());
+        let section = Section::parse(self.section)?;
+        settings.set(&format_line(&section, [pair].into_iter()))
+    }
+
     /// Returns whether the entry is empty, a MinIO default, or tuning of an ignored subsystem.
     fn is_ignorable(&self) -> bool {
         let subsystem = self.section.split(':').next().unwrap_or_default();
@@ -64,15 +70,7 @@ impl Settings {
     ///
     /// Fails if a line is malformed or a value is unsupported. The error lists all of the latter.
     pub fn import(text: &str) -> Result<Self, ConfigError> {
-        let mut entries = Vec::new();
-        for (section, rest) in content_lines(text).map(split_section) {
-            let to_entry = |(key, value)| ExportEntry {
-                section,
-                key,
-                value,
-            };
-            entries.extend(parse_pairs(rest)?.into_iter().map(to_entry));
-        }
+        let mut entries = parse_export(text)?;
         let is_from_minio = |entry: &ExportEntry<'_>| {
             entry.declaration().is_none_or(Key::is_ignored) && entry.is_ignorable()
         };
@@ -97,14 +95,45 @@ impl Settings {
         }
         let mut settings = Self::default();
         for entry in &entries {
-            let pair = (entry.key.as_str(), entry.value.as_str());
-            settings.set(&format_line(
-                &Section::parse(entry.section)?,
-                [pair].into_iter(),
-            ))?;
+            entry.apply_to(&mut settings)?;
         }
         Ok(settings)
     }
+
+    /// Like [`Self::import`] for MinIO's settings, but leaves out the unsupported values. Returns
+    /// their sections and keys, with the reasons.
+    ///
+    /// # Errors
+    ///
+    /// Fails if a line is malformed.
+    pub fn import_supported(text: &str) -> Result<(Self, Vec<(String, ConfigError)>), ConfigError> {
+        let (mut settings, mut rejected) = (Self::default(), Vec::new());
+        for entry in parse_export(text)? {
+            let applied = if entry.is_ignorable() {
+                Ok(())
+            } else if entry.is_known() {
+                entry.apply_to(&mut settings)
+            } else {
+                Err(config_error("it is not supported"))
+            };
+            let name = || format!("{} {}", entry.section, entry.key);
+            rejected.extend(applied.err().map(|error| (name(), error)));
+        }
+        Ok((settings, rejected))
+    }
+}
+
+fn parse_export(text: &str) -> Result<Vec<ExportEntry<'_>>, ConfigError> {
+    let mut entries = Vec::new();
+    for (section, rest) in content_lines(text).map(split_section) {
+        let to_entry = |(key, value)| ExportEntry {
+            section,
+            key,
+            value,
+        };
+        entries.extend(parse_pairs(rest)?.into_iter().map(to_entry));
+    }
+    Ok(entries)
 }
 
 #[cfg(test)]

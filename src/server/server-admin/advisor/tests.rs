@@ -339,6 +339,15 @@ const CASES: &[Case] = &[
     (Check::SetupFailed, |facts| {
         facts.node().has_setup_failed = true
     }),
+    (Check::ImportUnfinished, |facts| {
+        facts.node().import.phase = ImportPhase::Incomplete
+    }),
+    (Check::MinioHasWritten, |facts| {
+        facts.node().import.changed_drives.push("/d".into())
+    }),
+    (Check::ImportNotFreed, |facts| {
+        facts.node().import.phase = ImportPhase::Complete
+    }),
     (Check::RootCredentialMismatch, |facts| {
         facts.node().has_root_mismatch = true
     }),

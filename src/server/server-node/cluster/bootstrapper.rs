@@ -33,7 +33,7 @@ use crate::cluster::registry::Registry;
 use crate::cluster::resolved_config::format_addresses;
 use crate::cluster::share_exchange::ShareExchange;
 use crate::cluster::startup::WaitLogTimer;
-use crate::drives::discovery::{DriveDiscovery, Topology, random};
+use crate::drives::discovery::{DiscoveryError, DriveDiscovery, Topology, random};
 
 /// Time limit for a peer's response.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
@@ -62,7 +62,7 @@ pub enum BootstrapError {
     Storage(#[from] std::io::Error),
     /// The operating system's random number generator failed.
     #[error(transparent)]
-    Discovery(#[from] crate::drives::discovery::DiscoveryError),
+    Discovery(#[from] DiscoveryError),
 }
 
 /// This node's progress in determining its deployment.
@@ -722,10 +722,16 @@ impl Bootstrapper {
                 JoinResponse::Decided(decision) => Some(decision.into()),
                 JoinResponse::Mismatch(other) => {
                     let local = self.hello();
+                    if self.registry.deployment.is_empty() && local.lacks_data_dirs_of(&other) {
+                        return Err(DiscoveryError::NoDataDirs.into());
+                    }
                     let reason = local.difference(&other).unwrap_or_default();
                     let peer = self.nodes.get(&node);
                     tracing::error!(peer, %reason, "peer's drive list or clock does not match this node's");
-                    differences.extend(other.difference(&local));
+                    // Such a peer is about to create them, and to restart.
+                    if other.deployment.is_some() || !other.lacks_data_dirs_of(&local) {
+                        differences.extend(other.difference(&local));
+                    }
                     other.deployment.and_then(|deployment| {
                         on_response(node, JoinResponse::MemberOf(deployment))
                     })

@@ -15,6 +15,7 @@ use serde::{Deserialize, Serialize};
 use types::{DeploymentId, NodeId};
 
 use crate::cluster::join_log::Denial;
+use crate::drives::discovery::DATA_DIR;
 
 /// The value that the nodes of a new deployment agree on. Not `Debug`, because it holds the secret.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -86,6 +87,13 @@ impl Hello {
     /// Returns whether both lists have a drive in common.
     pub(crate) fn shares_drives(&self, other: &Self) -> bool {
         !self.urls().is_disjoint(&other.urls())
+    }
+
+    /// Returns whether `other` names the data directory inside one of these drives.
+    pub(crate) fn lacks_data_dirs_of(&self, other: &Self) -> bool {
+        let urls = other.urls();
+        let is_nested = |url: &&str| urls.contains(format!("{url}/{DATA_DIR}").as_str());
+        self.urls().iter().any(is_nested)
     }
 
     /// Describes how `other` is incompatible, as a phrase that follows its node's name.

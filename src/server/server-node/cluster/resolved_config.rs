@@ -91,6 +91,10 @@ impl Resolver {
     pub(crate) fn resolve(&self, registry: Registry) -> Result<ResolvedConfig, DiscoveryError> {
         let original = with_registered_address(&self.original, &registry);
         let mut arguments = Arguments::new(&original, self.configured_id);
+        let is_blank = self.copies.identities.is_empty();
+        if is_blank && original.nodes.len() > 1 && arguments.lacks_data_dirs(&registry) {
+            return Err(DiscoveryError::NoDataDirs);
+        }
         arguments.detect_changes(&registry, &self.copies.identities);
         let renamed = arguments.rename(&registry);
         let endpoints = renamed.endpoints();

@@ -157,6 +157,17 @@ pub enum ClusterError {
     Membership(#[from] membership::Error),
 }
 
+impl ClusterError {
+    /// Returns whether the node can start once its drives have a `.sarsen-data` directory.
+    pub fn needs_data_dirs(&self) -> bool {
+        matches!(
+            self,
+            Self::Discovery(DiscoveryError::NoDataDirs)
+                | Self::Bootstrap(BootstrapError::Discovery(DiscoveryError::NoDataDirs))
+        )
+    }
+}
+
 /// Starts a single node or a cluster node, depending on the registry.
 ///
 /// Returns once it has joined the deployment, the cluster state is readable, its drives are

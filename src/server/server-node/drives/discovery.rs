@@ -66,7 +66,7 @@ pub use inspect::INSPECT_TIMEOUT;
 pub(crate) use inspect::{EMPTY_DIR, MOUNT_MISSING};
 pub(crate) use inspect::{drive_format, run_parallel};
 pub use metadata_dir::remove_obsolete_metadata;
-pub(crate) use minio_drive::check_outside_minio;
+pub(crate) use minio_drive::{DATA_DIR, check_outside_minio};
 pub use required_keys::MissingKey;
 pub use rollback::reopen_rolled_back;
 pub(crate) use rollback::{

@@ -98,6 +98,7 @@ fn write_section(page: &mut Page, section: Section, metrics: &Metrics, snapshot:
             gossip(page, snapshot);
             lifecycle(page, &snapshot.lifecycle);
             super::jobs::write(page, &snapshot.jobs);
+            super::import::write(page, &snapshot.import);
             queue::write(page, &snapshot.queue);
             drives(page, snapshot);
             object_lock(page, snapshot);

@@ -108,6 +108,8 @@ pub struct MetricsSnapshot {
     pub root_mismatch: bool,
     /// Whether this node's setup file is invalid or could not be applied.
     pub setup_failed: bool,
+    /// The import of MinIO's drives.
+    pub import: admin_types::import::ImportStatus,
     /// The version of the node CA in use.
     pub node_ca: cluster_state::CaVersion,
     /// The rotations of the cluster secret that this node has applied.

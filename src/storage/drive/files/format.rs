@@ -268,9 +268,8 @@ mod tests {
     fn non_empty_directory_is_rejected_and_unchanged() {
         let table: [(&str, Change); 4] = [
             (
-                "contains a MinIO drive, which cannot be used in place; specify an empty \
-                 directory, then copy the settings and objects (`sarsen mirror`) as described in \
-                 docs/migrate-from-minio.md",
+                "contains a MinIO drive, which only a new deployment imports; specify an empty \
+                 directory, or see docs/import-from-minio.md",
                 |path| {
                     fs::create_dir(path.join(".minio.sys")).unwrap();
                     fs::write(path.join("z"), b"").unwrap();

@@ -76,9 +76,8 @@ impl fmt::Display for PathState {
             Self::Missing => f.write_str("no such directory"),
             Self::Foreign { entry } if entry.is_empty() => f.write_str("not a directory"),
             Self::Foreign { entry } if entry == ".minio.sys" => f.write_str(
-                "contains a MinIO drive, which cannot be used in place; specify an empty \
-                 directory, then copy the settings and objects (`sarsen mirror`) as described in \
-                 docs/migrate-from-minio.md",
+                "contains a MinIO drive, which only a new deployment imports; specify an empty \
+                 directory, or see docs/import-from-minio.md",
             ),
             Self::Foreign { entry } => {
                 write!(f, "not empty and not a Sarsen drive: contains {entry:?}")

@@ -183,7 +183,12 @@ pub fn inspect_metadata(drive: &DriveFormat, dir: Option<&MetadataDir>) -> Metad
     MetadataState::Unavailable(format!("the metadata directory {} {problem}", dir.path))
 }
 
-fn is_mount(path: &Path) -> io::Result<bool> {
+/// Returns whether a directory is a mount point. Blocks on disk I/O.
+///
+/// # Errors
+///
+/// Fails if the directory cannot be opened.
+pub fn is_mount(path: &Path) -> io::Result<bool> {
     let root = inspect::open_root(path).map_err(|found| io::Error::other(found.to_string()))?;
     Ok(inspect::is_mount(&root)?)
 }

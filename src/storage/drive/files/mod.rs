@@ -43,7 +43,7 @@ pub use format::{FormatError, format, unformat};
 pub use identity::DriveFormat;
 pub use inspect::{PathState, inspect, inspect_unused, precreated_buckets};
 pub(crate) use markers::{decode_file_ids, encode_file_ids};
-pub use metadata_dir::{MetadataDir, MetadataLink, MetadataState, inspect_metadata};
+pub use metadata_dir::{MetadataDir, MetadataLink, MetadataState, inspect_metadata, is_mount};
 pub(crate) use open_files::{OpenFileCache, ShardFileId};
 pub(crate) use root::{DiskSpace, DriveRoot, MountMode};
 pub(crate) use shards::{MAX_OPEN_FILES, PublishedFile, ShardFiles, fan_out};

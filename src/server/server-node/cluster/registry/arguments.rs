@@ -8,6 +8,7 @@ use server_config::{Config, Endpoint};
 use types::NodeId;
 
 use super::{Registry, configured_address};
+use crate::drives::discovery::DATA_DIR;
 
 /// The address and path of a drive. The address is empty for a local path.
 pub(crate) type DriveName = (String, PathBuf);
@@ -57,6 +58,14 @@ impl Arguments {
     pub(crate) fn local_paths(&self) -> impl Iterator<Item = &PathBuf> {
         self.names()
             .filter_map(|(address, path)| (*address == self.address).then_some(path))
+    }
+
+    /// Returns whether `registry` has the data directories inside the local paths in their place.
+    pub(crate) fn lacks_data_dirs(&self, registry: &Registry) -> bool {
+        let numbers = registry.numbers();
+        let is_known = |path: PathBuf| numbers.contains_key(&(self.address.clone(), path));
+        self.local_paths()
+            .any(|path| !is_known(path.clone()) && is_known(path.join(DATA_DIR)))
     }
 
     /// Determines which nodes and drives have new names. `found` has the drives at the local paths.

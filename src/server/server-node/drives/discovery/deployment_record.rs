@@ -15,7 +15,7 @@ use support::write_atomic;
 use types::DeploymentId;
 
 use crate::cluster::registry::{Registry, write_registry};
-use crate::drives::discovery::{DiscoveryError, INSPECT_TIMEOUT, Topology, run_parallel};
+use crate::drives::discovery::{DATA_DIR, DiscoveryError, INSPECT_TIMEOUT, Topology, run_parallel};
 
 const FILE_NAME: &str = "deployment.json";
 /// The parent of the default state directories, in the home directory.
@@ -60,8 +60,11 @@ pub(super) fn find_directory(
     {
         return None;
     }
+    // Without its mount, nothing shows that an argument stands for the data directory inside it.
+    let inner = drives.iter().map(|drive| drive.join(DATA_DIR));
+    let names = BTreeSet::from_iter(inner.chain(drives.iter().cloned()));
     let lists_a_drive = |directory: &PathBuf| {
-        read(&directory.join(FILE_NAME)).is_ok_and(|record| !record.drives.is_disjoint(drives))
+        read(&directory.join(FILE_NAME)).is_ok_and(|record| !record.drives.is_disjoint(&names))
     };
     let existing = list(&parent).into_iter().filter(lists_a_drive).min();
     let hash = blake3::hash(drives.first()?.as_os_str().as_encoded_bytes());

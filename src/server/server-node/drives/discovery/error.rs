@@ -9,6 +9,9 @@ use crate::drives::discovery::{MissingKey, SecretError};
 /// An error in discovering, formatting or opening drives. Displays as one line for the operator.
 #[derive(Debug, thiserror::Error)]
 pub enum DiscoveryError {
+    /// This node's drives are empty, and the deployment was started on MinIO's drives.
+    #[error("the other nodes use DRIVE/.sarsen-data; create that directory in this node's drives")]
+    NoDataDirs,
     /// A path is neither blank nor a usable drive, and the node cannot start without it.
     #[error("{}: {found}", path.display())]
     Unusable {

@@ -6,6 +6,8 @@
 use std::path::{Component, Path, PathBuf};
 
 const MINIO_SYSTEM_DIR: &str = ".minio.sys";
+/// The directory of a MinIO drive in which Sarsen keeps its data.
+pub(crate) const DATA_DIR: &str = ".sarsen-data";
 
 /// Checks that MinIO cannot delete `path`, which need not exist. Blocks on disk I/O.
 ///
@@ -20,7 +22,7 @@ pub(crate) fn check_outside_minio(path: &Path) -> Result<(), String> {
         "is inside the MinIO drive {}, where MinIO can delete it; use {} instead, and if the \
          directory already holds data, rename it to that path first",
         drive.display(),
-        drive.join(".sarsen-data").display()
+        drive.join(DATA_DIR).display()
     ))
 }
 

@@ -52,6 +52,7 @@ fn drive(path: &str, online: bool) -> DriveSnapshot {
 fn test_snapshot() -> MetricsSnapshot {
     MetricsSnapshot {
         server: "127.0.0.1:9000".to_owned(),
+        import: Default::default(),
         health: HealthView {
             phase: Phase::Serving,
             cluster: Health {
