@@ -64,6 +64,8 @@ pub struct Options {
     pub applies_due_rules: bool,
     /// Whether versions are copied without the tags, ETags and metadata that the target rejects.
     pub accepts_differences: bool,
+    /// Whether policies from MinIO also get the actions that it implied. Later passes keep doing so.
+    pub add_implied_actions: bool,
     /// Whether users, groups, policies and access keys are copied.
     pub copies_identities: bool,
     /// Whether administrative rights are copied to a target that has identities of its own.
@@ -90,6 +92,7 @@ impl Default for Options {
             moves: false,
             applies_due_rules: false,
             accepts_differences: false,
+            add_implied_actions: false,
             copies_identities: true,
             trusts_admins: false,
             buckets: BTreeSet::new(),

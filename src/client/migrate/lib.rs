@@ -14,6 +14,7 @@
 //! - Memory use does not depend on the number of keys or on object sizes. The versions of one key
 //!   are held together.
 
+mod compression;
 mod context;
 mod history;
 mod objects;

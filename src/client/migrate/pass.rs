@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 use s3_client::{AdminRequest, Error, S3Client, ServerKind, array_items, now, str_field};
 use types::BucketName;
 
+use crate::compression;
 use crate::context::{Context, Mode, Options, OwnData};
 use crate::history::{Condition, Hold, Seal, source_hold};
 use crate::objects::Bucket;
@@ -48,6 +49,7 @@ pub fn run(
                     .withhold_due_rules(&pass.context, &pass.state)
                     .await?;
                 pass.settings.report_forecast(&pass.context, &pass.state);
+                compression::report_growth(&pass.context, &pass.bucket_names()).await;
             }
             Mode::Presync => {
                 pass.copy().await?;

@@ -77,6 +77,8 @@ pub struct Progress {
     pub waiting_for_space: u64,
     /// The identities and bucket settings that were changed, or would be in a check.
     pub settings_changed: u64,
+    /// The number of [`FindingKind::Warning`] findings about rights that credentials lose.
+    pub rights_warnings: u64,
     /// The number of [`FindingKind::Failure`] findings.
     pub failures: u64,
     /// The number of [`FindingKind::Difference`] findings.

@@ -8,6 +8,8 @@ mod excess;
 mod identity;
 mod identity_changes;
 mod kept;
+mod rights;
+mod translation;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -23,6 +25,7 @@ use self::admin_grants::{is_admin_grant, restricts};
 pub(crate) use self::bucket::{resume_source, suspend_source};
 use self::identity::IdentityKind;
 pub(crate) use self::identity_changes::import_files;
+use self::translation::Translations;
 use crate::context::{Context, OwnData};
 use crate::history::Hold;
 use crate::report::FindingKind;
@@ -78,7 +81,7 @@ impl Entry {
 }
 
 /// The settings that one deployment has.
-#[derive(Default)]
+#[derive(Clone, Default)]
 struct Snapshot(BTreeMap<Setting, Entry>);
 
 impl Snapshot {
@@ -209,6 +212,8 @@ pub(crate) struct Settings {
     buckets: BTreeSet<String>,
     source: Snapshot,
     target: Snapshot,
+    /// How `source` differs from what the source has stored.
+    translations: Translations,
     /// The source's values that must not be applied, with the reasons.
     withheld: BTreeMap<Setting, &'static str>,
     /// Why settings that the source lacks are not removed.
@@ -241,7 +246,15 @@ impl Settings {
             );
         }
         let is_minio = context.copier.target_kind == ServerKind::Minio;
+        let translations = if is_minio {
+            Translations::to_minio(&mut source, &target, state)
+        } else if context.source_kind == ServerKind::Minio {
+            Translations::from_minio(&mut source, context, state, with_identities).await?
+        } else {
+            Translations::default()
+        };
         Ok(Self {
+            translations,
             buckets,
             source,
             target,
@@ -270,7 +283,10 @@ impl Settings {
         let all = self.source.0.keys().chain(fresh.0.keys());
         Ok(all
             .filter(|setting| !matches!(setting, Setting::Bucket(name, _) if name != bucket))
-            .any(|setting| self.source.value(setting) != fresh.value(setting)))
+            .any(|setting| {
+                let original = self.translations.original(setting);
+                original.unwrap_or(self.source.value(setting)) != fresh.value(setting)
+            }))
     }
 
     /// Takes the source's settings from a primary site, and reads those of its standby.
@@ -603,6 +619,7 @@ impl Settings {
     fn report(&self, context: &Context, state: &State, on_change: impl Fn(&Setting)) -> u64 {
         let reporter = &context.reporter;
         let own = context.options.own_data;
+        self.translations.report(reporter);
         let mut count = 0;
         for setting in self.all() {
             let entry = self.source.0.get(setting);

@@ -38,6 +38,11 @@ impl SiteInfo {
             .map_or(ServerKind::Minio, |_| ServerKind::Sarsen)
     }
 
+    /// Returns the first node's version. That of MinIO starts with its date, as in `2025-01-20`.
+    pub(crate) fn version(&self) -> &str {
+        str_field(&self.0["servers"][0], "version")
+    }
+
     /// Returns the ARNs of the notification targets.
     pub(crate) fn arns(&self) -> Vec<String> {
         array_items(&self.0["sqsARN"])

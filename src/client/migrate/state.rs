@@ -27,6 +27,10 @@ struct Record {
     buckets: BTreeSet<String>,
     /// By setting, the digests of the values that a pass left or was about to write.
     settings: BTreeMap<String, BTreeSet<String>>,
+    /// By setting, the digests of the source's value, if a pass has translated it.
+    originals: BTreeMap<String, BTreeSet<String>>,
+    /// Whether a pass has added the actions that MinIO implied.
+    adds_implied_actions: bool,
     histories: BTreeMap<String, History>,
     /// See [`SiteInfo::identify_drives`](crate::site::SiteInfo::identify_drives).
     source_drives: BTreeSet<String>,
@@ -41,6 +45,12 @@ impl Record {
     fn reverse(mut self) -> Self {
         for name in &self.buckets {
             self.histories.entry(name.clone()).or_default();
+        }
+        for (setting, digests) in &mut self.originals {
+            let copy = self
+                .settings
+                .insert(setting.clone(), std::mem::take(digests));
+            *digests = copy.unwrap_or_else(|| [digest(None)].into());
         }
         let histories = self
             .histories
@@ -331,6 +341,7 @@ impl State {
 
     /// Records that a setting has the intended value.
     pub(crate) fn confirm(&mut self, setting: String, value: Option<&str>) {
+        self.current.originals.remove(&setting);
         match value {
             Some(_) => self
                 .current
@@ -338,6 +349,29 @@ impl State {
                 .insert(setting, [digest(value)].into()),
             None => self.current.settings.remove(&setting),
         };
+    }
+
+    /// Records that the confirmed value of a setting is the translation of the source's `value`.
+    pub(crate) fn set_original(&mut self, setting: String, value: Option<&str>) {
+        self.current
+            .originals
+            .insert(setting, [digest(value)].into());
+    }
+
+    /// Returns whether the confirmed value of a setting stands for this value of the source.
+    pub(crate) fn is_original(&self, setting: &str, value: Option<&str>) -> bool {
+        let digests = self.current.originals.get(setting);
+        digests.is_some_and(|digests| digests.contains(&digest(value)))
+    }
+
+    /// Returns whether an earlier pass has added the actions that MinIO implied.
+    pub(crate) fn adds_implied_actions(&self) -> bool {
+        self.current.adds_implied_actions
+    }
+
+    /// Makes later passes add the actions that MinIO implied.
+    pub(crate) fn keep_implied_actions(&mut self) {
+        self.current.adds_implied_actions = true;
     }
 }
 

@@ -53,10 +53,10 @@ pub use permit::{
     authorize, authorize_self_service, is_administrator,
 };
 pub use policy::{
-    BUILT_IN, ConditionTrace, ConditionValues, Effect, Grantee, GranteeKind, JWT_CLAIMS,
-    MalformedPolicy, Mismatch, Network, Policy, StatementTrace, Statements, built_in,
-    deny_all_policy, end_grants, is_condition_key, may_name_grantee, normalize_policy,
-    wildcard_match,
+    BUILT_IN, Caller, ConditionTrace, ConditionValues, Effect, Grantee, GranteeKind, Grants,
+    JWT_CLAIMS, MalformedPolicy, MinioPolicy, Mismatch, Network, Policy, RightsChange,
+    StatementTrace, Statements, Translation, built_in, deny_all_policy, end_grants,
+    is_condition_key, may_name_grantee, normalize_policy, wildcard_match,
 };
 pub use session::{ISSUER_KEY, Session, SessionKey};
 pub use sigv2::ClaimV2;

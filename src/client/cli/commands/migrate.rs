@@ -68,7 +68,12 @@ pub(crate) struct MigrateArgs {
     /// Apply lifecycle rules although they expire versions at once.
     #[arg(long)]
     apply_lifecycle: bool,
-    /// Copy versions without the tags and ETags that NEW rejects, and accept altered metadata.
+    /// Add to MinIO's policies the actions that they implied there, such as s3:GetObjectVersion for
+    /// s3:GetObject. No credential gains a right. Later passes keep adding them.
+    #[arg(long)]
+    add_implied_actions: bool,
+    /// Copy versions without the tags and ETags that NEW rejects, and accept altered metadata and
+    /// the loss of rights that MinIO implied.
     #[arg(long)]
     accept_differences: bool,
     /// Do not copy users, groups, policies and access keys.
@@ -154,6 +159,7 @@ impl MigrateArgs {
             moves: self.moves,
             applies_due_rules: self.apply_lifecycle,
             accepts_differences: self.accept_differences,
+            add_implied_actions: self.add_implied_actions,
             copies_identities: !self.skip_identities,
             trusts_admins: self.trust_admins,
             verifies_bytes: self.verify_bytes,
@@ -266,6 +272,7 @@ pub(super) fn counters(kind: &str, progress: &Progress) -> Value {
         "versionsRemoved": progress.versions_removed,
         "versionsFreed": progress.versions_freed,
         "settingsChanged": progress.settings_changed,
+        "rightsWarnings": progress.rights_warnings,
         "failures": progress.failures,
         "differences": progress.differences,
     })
@@ -276,7 +283,14 @@ fn summary(mode: Mode, progress: &Progress, problems: u64) -> String {
         Mode::Check => ("To do", progress.versions_total, progress.bytes_total),
         _ => ("Done", progress.versions_copied, progress.bytes_copied),
     };
+    let rights = "Some credentials lose the rights that the warnings name.";
     let verdict = match (mode, problems) {
+        (Mode::Check, 0) if progress.rights_warnings > 0 => {
+            format!("{rights} No other obstacles were found. Nothing was changed.")
+        }
+        (Mode::Complete, 0) if progress.rights_warnings > 0 => {
+            format!("{rights} The verification found no other differences.")
+        }
         (Mode::Check, 0) => "No obstacles were found. Nothing was changed.".to_owned(),
         (Mode::Check, _) => format!("Obstacles: {problems}. Nothing was changed."),
         (Mode::Presync, 0) => "Before the cutover, migrate again without --presync.".to_owned(),

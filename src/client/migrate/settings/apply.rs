@@ -29,6 +29,9 @@ impl Settings {
         state: &mut State,
         stage: Stage<'_>,
     ) -> Result<(), Error> {
+        if self.translations.adds_implied_actions {
+            state.keep_implied_actions();
+        }
         self.disable_users_of_withheld_restrictions();
         if self.apply_once(context, state, stage).await? {
             self.apply_once(context, state, stage).await?;
@@ -86,6 +89,7 @@ impl Settings {
             }
         }
         let mut known: BTreeSet<Setting> = self.all().into_iter().cloned().collect();
+        known.extend(self.translations.settings().cloned());
         let mut has_side_effects = false;
         if !changes.is_empty() {
             self.make_changes(context, state, &changes).await?;
@@ -123,6 +127,9 @@ impl Settings {
             if intended.is_some_and(|to| to.and_then(|entry| entry.canonical.as_deref()) == current)
             {
                 state.confirm(setting.to_string(), current);
+                if let Some(original) = self.translations.original(&setting) {
+                    state.set_original(setting.to_string(), original);
+                }
             }
         }
         state.save(context).await?;

@@ -169,7 +169,10 @@ pub(super) fn parse_files(
             add(
                 IdentityKind::OidcMapping,
                 &name,
-                entry.map(|_| Entry::unsupported(obstacle)),
+                entry.map(|entry| Entry {
+                    document: entry.document,
+                    ..Entry::unsupported(obstacle)
+                }),
             );
         }
     }
@@ -238,8 +241,24 @@ pub(super) fn disabled_user(user: &Entry) -> Entry {
     Entry::new(json!({ "secretKey": user["secretKey"], "status": "disabled" }).to_string())
 }
 
+/// Returns the entry of a user or access key with another value in one field.
+pub(super) fn with_field(entry: &Entry, name: &str, value: &Value) -> Entry {
+    let set = |document: &str, value: Value| {
+        let mut document: Value = serde_json::from_str(document).unwrap_or_default();
+        document[name] = value;
+        document.to_string()
+    };
+    let mut normal = value.clone();
+    normalize_policy(&mut normal);
+    Entry {
+        document: set(&entry.document, value.clone()),
+        canonical: entry.canonical.as_deref().map(|text| set(text, normal)),
+        obstacle: entry.obstacle.clone(),
+    }
+}
+
 /// Returns `None` for an unchanged built-in policy, which only MinIO exports.
-fn policy_entry(name: &str, mut policy: Value) -> Option<Entry> {
+pub(super) fn policy_entry(name: &str, mut policy: Value) -> Option<Entry> {
     let document = policy.to_string();
     let mut default = built_in(name).and_then(|text| serde_json::from_str(text).ok());
     default
