@@ -1,5 +1,6 @@
 //! Configuration of bucket notification targets. An invalid target does not prevent startup.
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 
 use notify::{Kind, TargetName, TargetSettings};
@@ -32,6 +33,18 @@ fn values<'a>(variables: &'a ValuesByName, name: &str) -> Vec<(&'a str, &'a Stri
     PREFIXES.into_iter().flat_map(with_prefix).collect()
 }
 
+/// Returns the values for `name` by target ID in lower case. Earlier `sources` take precedence.
+fn values_by_id(sources: [&ValuesByName; 2], name: &str) -> ValuesByName {
+    let all = sources.into_iter().flat_map(|source| values(source, name));
+    let mut by_id = ValuesByName::new();
+    for (id, value) in all {
+        by_id
+            .entry(id.to_ascii_lowercase())
+            .or_insert_with(|| value.clone());
+    }
+    by_id
+}
+
 /// Reads the targets. `stored` holds the runtime settings as variables; `environment` overrides it.
 ///
 /// A target keeps the spelling of its ID in the environment. Stored IDs are in lower case.
@@ -51,15 +64,17 @@ pub(crate) fn read(environment: &ValuesByName, stored: &ValuesByName) -> Vec<Tar
                 .flat_map(move |name| values(variables, &name))
                 .map(|(id, _)| id)
         };
+        // Searching all variables for each key of each target would take quadratic time.
+        let by_key = RefCell::new(BTreeMap::<String, ValuesByName>::new());
         let from_environment = ids(environment).map(str::to_owned);
         for id in from_environment.chain(ids(stored).map(str::to_ascii_lowercase)) {
             let name = TargetName { kind, id };
             let lookup = |key: &str| {
-                let variable = variable_name(kind, key);
-                let sources = [environment, stored].into_iter();
-                let mut all = sources.flat_map(|source| values(source, &variable));
-                let found = all.find(|(id, _)| id.eq_ignore_ascii_case(&name.id));
-                found.map(|(_, value)| value.clone())
+                let mut by_key = by_key.borrow_mut();
+                let by_id = by_key.entry(key.to_owned()).or_insert_with(|| {
+                    values_by_id([environment, stored], &variable_name(kind, key))
+                });
+                by_id.get(&name.id.to_ascii_lowercase()).cloned()
             };
             if !targets.iter().any(|target| target.name == name) {
                 targets.push(TargetSettings::parse(name.clone(), &lookup));

@@ -1,5 +1,6 @@
 //! [`Notifier`]: matches events against rules, and manages this node's targets.
 
+use std::cell::LazyCell;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::{Arc, Weak};
@@ -157,6 +158,9 @@ impl Notifier {
         all: &[TargetSettings],
         trust_store: &dyn Fn() -> ClientConfig,
     ) -> bool {
+        // Loading the system's certificates takes tens of milliseconds.
+        let loaded = LazyCell::new(trust_store);
+        let trust_store = &|| ClientConfig::clone(&loaded);
         let mut changed = Vec::new();
         for settings in all {
             let id = settings.name.queue_id();
