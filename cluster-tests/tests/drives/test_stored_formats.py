@@ -220,6 +220,24 @@ def test_archived_drives_are_readable_and_healable(name):
         verify_cluster_state(server.start())
 
 
+def test_large_settings_and_names_with_spaces_wait_for_level_10():
+    server = Server(variables=VARIABLES)
+    extract("level-9", server.home)
+    changes = [
+        ("admin", "config", "set", ALIAS, "site", f"comment={'x' * 20_000}"),
+        ("admin", "user", "add", ALIAS, "Jane Doe", SECRET),
+        ("admin", "accesskey", "create", ALIAS, "--access-key", "Key of root", "--secret-key", SECRET),
+    ]
+    with server:
+        mc = client(server)
+        for change in changes:
+            mc.assert_fails("sarsen admin update finalize", *change)
+        mc("admin", "update", "finalize", ALIAS)
+        for change in changes:
+            mc(*change)
+        assert server.client(SECRET, "Key of root").list_buckets()["Buckets"]
+
+
 @pytest.mark.parametrize("name", ["level-8", "too-old", "too-old-unencrypted"])
 def test_too_old_drives_prevent_the_start_and_stay_unchanged(name):
     server = Server()

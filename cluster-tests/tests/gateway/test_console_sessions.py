@@ -213,6 +213,12 @@ def test_password_reset_ends_the_users_sessions(server, root):
     assert Gateway(server).sign_in(user, "a-new-password").is_signed_in()
 
 
+def test_user_whose_name_has_a_space_signs_in(server, root):
+    succeed(root.put("api/admin/add-user?accessKey=Jane+Doe", json={"secretKey": SECRET}))
+    admin(server).policy_set("readwrite", user="Jane Doe")
+    succeed(Gateway(server).sign_in("Jane Doe", SECRET).put(f"api/s3?bucket={server.bucket()}&key=k", data=b"data"))
+
+
 def test_downloads_are_refused_to_other_sites(server):
     gateway, query = Gateway(server).sign_in(), {"bucket": server.bucket(), "key": "k"}
     server.client().put_object(Bucket=query["bucket"], Key="k")
