@@ -146,7 +146,7 @@ class Server:
 
     def is_ready(self):
         try:
-            return self.raw_request("GET", "/minio/health/ready")[0] == 200
+            return self.raw_request("GET", "/minio/health/ready?root=true")[0] == 200
         except OSError:
             return False
 

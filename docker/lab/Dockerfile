@@ -8,5 +8,5 @@ RUN apt-get update -q \
 COPY prepare /usr/bin/
 COPY haproxy.cfg /etc/haproxy/
 HEALTHCHECK --interval=2s --timeout=30s --start-period=10m \
-    CMD ["curl", "-fsSk", "--max-time", "20", "-o", "/dev/null", "https://127.0.0.1:9000/minio/health/ready"]
+    CMD ["curl", "-fsSk", "--max-time", "20", "-o", "/dev/null", "https://127.0.0.1:9000/minio/health/ready?root=true"]
 CMD ["haproxy", "-f", "/etc/haproxy/haproxy.cfg"]

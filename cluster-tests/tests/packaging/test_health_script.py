@@ -19,4 +19,4 @@ def test_health_script_finds_the_address_in_a_multiline_command(tmp_path):
     ]:
         cmdline.write_text(command + "\0")
         arguments = subprocess.check_output(["sh", "-c", script], env={"PATH": os.defpath}, text=True)
-        assert arguments.split()[-1] == f"http://127.0.0.1:{port}/minio/health/ready", command
+        assert arguments.split()[-1] == f"http://127.0.0.1:{port}/minio/health/ready?root=true", command

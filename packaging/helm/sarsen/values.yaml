@@ -75,6 +75,9 @@ service:
   type: ClusterIP
   port: 9000
   annotations: {}
+  # The pods of a replaced primary are not ready. Turn this on until it has become the standby, so
+  # that root and the new primary can reach it.
+  publishNotReadyAddresses: false
   # Also accepted: clusterIP, nodePort
 
 ingress:

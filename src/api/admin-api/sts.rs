@@ -214,6 +214,9 @@ impl StsHandler {
         now: Timestamp,
     ) -> Result<StsCaller, S3Error> {
         self.iam.check_staleness()?;
+        if !matches!(method, AuthMethod::Signature) {
+            self.iam.check_not_replaced()?;
+        }
         let mut claims = BTreeMap::new();
         let mut token_expiry = None;
         let mut state = None;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use admin_types::iam_archive::{REVOCATIONS, archive_path};
 use admin_types::kms::MasterKeyInfo;
+use admin_types::standby::SiteStatus;
 use bucket_settings::{Destination, Documents, SettingKind, deny_all_bucket_policy};
 use futures_util::future::BoxFuture;
 use futures_util::{TryStreamExt, stream};
@@ -126,6 +127,31 @@ impl SettingsCopier {
                 exceptions.entry(bucket.to_owned()).or_default().push(text);
             }
             Ok(exceptions)
+        })
+    }
+
+    /// Denies all access to these buckets, which the primary lacks, if the standby is a replaced
+    /// primary. Their policies would apply again as soon as it serves clients.
+    ///
+    /// # Errors
+    ///
+    /// Fails unless the standby confirms it.
+    pub fn close_if_replaced<'a>(
+        &'a self,
+        names: &'a [String],
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            if names.is_empty() {
+                return Ok(());
+            }
+            let request = AdminRequest::new(&self.context.target, Method::GET, "standby/status");
+            let status: SiteStatus = request.read_json().await?;
+            if status.replaced.is_some() {
+                for name in names {
+                    self.close_bucket(name).await?;
+                }
+            }
+            Ok(())
         })
     }
 

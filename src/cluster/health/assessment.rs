@@ -74,6 +74,9 @@ pub struct Health {
     pub uncertainty: Option<Uncertainty>,
     /// Whether clients should be sent to the observer.
     pub can_serve: bool,
+    /// Whether the site is a replaced primary, which serves only root. The other fields describe
+    /// what root can do there.
+    pub is_replaced: bool,
     /// Whether every object is known to be readable through the observer.
     pub is_readable: bool,
     /// Why some or all writes through the observer fail. A fault takes precedence over the role of
@@ -114,6 +117,7 @@ pub fn assess(cluster: &Cluster) -> Health {
     let own = cluster.reports.get(&observer.node);
     let is_frozen = own.is_some_and(|report| report.is_frozen);
     let mut health = assess_rows(cluster);
+    health.is_replaced = observer.site == SiteRole::Replaced;
     let weakest = health.weakest_set();
 
     let raft = raft::tolerance(cluster).filter(|_| !observer.is_stalled);
@@ -123,7 +127,7 @@ pub fn assess(cluster: &Cluster) -> Health {
         (observer.is_isolated, WriteBlocker::Isolated),
         (raft.is_none(), WriteBlocker::NoRaftQuorum),
         (observer.lacks_key, WriteBlocker::KeyUnavailable),
-        (observer.site == SiteRole::Replaced, WriteBlocker::Replaced),
+        (health.is_replaced, WriteBlocker::Replaced),
         (observer.site == SiteRole::Standby, WriteBlocker::Standby),
     ];
     let mut blockers = conditions

@@ -8,7 +8,11 @@ use crate::replication::BucketTarget;
 /// for a `standby/status` request with the revoked credential of its former primary.
 pub const PROMOTION_HEADER: &str = "x-sarsen-promotion";
 
-/// Whether a site's place in a pair lets its clients write.
+/// The message of the error with which a replaced primary rejects every caller but root.
+pub const REPLACED_SITE_REFUSAL: &str = "This site serves only root, because its standby was \
+    promoted and its users and policies may be outdated. Use the new primary.";
+
+/// Whether a site's place in a pair lets its clients read and write.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum SiteRole {
     /// A primary, or a deployment without a standby.
@@ -16,7 +20,7 @@ pub enum SiteRole {
     Writable,
     /// A standby, or either site during a switch.
     Standby,
-    /// A former primary whose standby was promoted.
+    /// A former primary whose standby was promoted, until it has that site's users and policies.
     Replaced,
 }
 

@@ -69,7 +69,31 @@ pub(crate) fn evaluate(facts: &Facts) -> Report {
     ] {
         check(facts, &mut findings);
     }
+    adapt_to_read_only_site(facts, &mut findings);
     findings.into_report()
+}
+
+/// Replaces the remedies that change users or buckets, which only a primary can do.
+fn adapt_to_read_only_site(facts: &Facts, findings: &mut Findings) {
+    let Some(sites) = &facts.sites else {
+        return;
+    };
+    for check in [
+        Check::QuotaReached,
+        Check::BucketPublicWrite,
+        Check::BucketPublicRead,
+        Check::BucketPublicAcl,
+        Check::AclIgnored,
+        Check::ReplicationIncomplete,
+        Check::ClusterStateFilling,
+    ] {
+        if sites.replaced.is_some() {
+            // No client is served, and the new primary's settings will replace these.
+            findings.remove(check);
+        } else if sites.primary.is_some() {
+            findings.set_remedy(check, format!("On the primary site: {}", check.remedy()));
+        }
+    }
 }
 
 /// Checks the conditions that many nodes tend to have at once.
@@ -529,7 +553,7 @@ fn check_replication(facts: &Facts, findings: &mut Findings) {
         return;
     };
     if sites.replaced.is_some() {
-        let message = "this site was replaced when its standby was promoted, and rejects writes";
+        let message = "this site was replaced when its standby was promoted, and serves only root";
         findings.add(Check::SiteReplaced, "", message);
         return;
     }

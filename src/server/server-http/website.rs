@@ -81,7 +81,11 @@ pub type PageResponse = Response<UnsyncBoxBody<Bytes, BodyError>>;
 /// What the website service needs from its node.
 pub trait WebsiteBackend: Send + Sync {
     /// Returns the configuration of a bucket, if it exists and has one.
-    fn configuration(&self, bucket: &BucketName) -> Option<Shared<Website>>;
+    ///
+    /// # Errors
+    ///
+    /// Fails if the site serves no websites at present.
+    fn configuration(&self, bucket: &BucketName) -> Result<Option<Shared<Website>>, S3Error>;
 
     /// Handles a request as if `caller` had sent it to the S3 port.
     fn send(&self, request: Request<IncomingBody>, caller: Caller) -> BoxFuture<'_, PageResponse>;
@@ -131,7 +135,7 @@ impl WebsiteService {
             )
         };
         let bucket = self.hosts.resolve(host).ok_or_else(no_site)?;
-        let website = self.backend.configuration(&bucket).ok_or_else(no_site)?;
+        let website = self.backend.configuration(&bucket)?.ok_or_else(no_site)?;
         let path = head.uri.path().strip_prefix('/');
         let path = decode_path(path.ok_or(ErrorCode::InvalidURI)?)?;
         let caller = resolve_caller(&self.proxies, caller, &head.headers);

@@ -1,6 +1,6 @@
 //! The health probes under `/minio/health/`.
 
-use health::{Health, StopBlocker};
+use health::{Health, StopBlocker, WriteBlocker};
 
 /// A probe, from its path and query.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -9,6 +9,9 @@ pub enum Probe {
     Live,
     /// `ready`: would this node serve the next request?
     Ready,
+    /// `ready?root=true`: would it serve root? This passes on a replaced primary, which a restart
+    /// would not repair.
+    ReadyForRoot,
     /// `cluster`: can every set be written?
     Write,
     /// `cluster?maintenance=true`: could everything be read and written without this node?
@@ -20,16 +23,17 @@ pub enum Probe {
 impl Probe {
     /// Parses a probe URL. Returns `None` for other paths.
     pub fn parse(path: &str, query: Option<&str>) -> Option<Self> {
-        let maintenance = || {
+        let has = |wanted: &str| {
             query
                 .unwrap_or_default()
                 .split('&')
-                .any(|pair| pair == "maintenance=true")
+                .any(|pair| pair == wanted)
         };
         match path.strip_prefix("/minio/health/")? {
             "live" => Some(Self::Live),
+            "ready" if has("root=true") => Some(Self::ReadyForRoot),
             "ready" => Some(Self::Ready),
-            "cluster" if maintenance() => Some(Self::Maintenance),
+            "cluster" if has("maintenance=true") => Some(Self::Maintenance),
             "cluster" => Some(Self::Write),
             "cluster/read" => Some(Self::Read),
             _ => None,
@@ -84,9 +88,17 @@ pub(crate) fn evaluate(
             headers: vec![("x-minio-server-status", "offline".to_owned())],
         };
     }
+    if health.is_replaced && matches!(probe, Probe::Ready | Probe::Read) {
+        return ProbeResponse {
+            status: 503,
+            headers: vec![("x-sarsen-write-error", WriteBlocker::Replaced.to_string())],
+        };
+    }
     let (passes, failure_status) = match probe {
         Probe::Live => (true, 503),
-        Probe::Ready => (view.phase == Phase::Serving && health.can_serve, 503),
+        Probe::Ready | Probe::ReadyForRoot => {
+            (view.phase == Phase::Serving && health.can_serve, 503)
+        }
         Probe::Read => (health.is_readable, 503),
         Probe::Write => (health.is_writable(), 503),
         Probe::Maintenance => (stop_blocker.is_none(), 412),
@@ -95,7 +107,7 @@ pub(crate) fn evaluate(
     let mut headers = Vec::new();
     let mut add = |name, value: &dyn ToString| headers.push((name, value.to_string()));
     match probe {
-        Probe::Live | Probe::Ready => {}
+        Probe::Live | Probe::Ready | Probe::ReadyForRoot => {}
         Probe::Read => add("x-minio-read-quorum", &weakest.read_quorum),
         Probe::Write | Probe::Maintenance => {
             add("x-minio-write-quorum", &weakest.write_quorum);
@@ -119,7 +131,7 @@ pub(crate) fn evaluate(
 
 #[cfg(test)]
 mod tests {
-    use health::{SetHealth, WriteBlocker};
+    use health::SetHealth;
 
     use super::*;
 

@@ -223,7 +223,13 @@ pub fn probe_response(
 }
 
 fn forbidden(error: ScrapeError) -> Response<Full<Bytes>> {
-    let mut response = Response::new(Full::from("a valid bearer token is required\n"));
+    let text = match error {
+        ScrapeError::SiteReplaced => {
+            "this site serves only root, because its standby was promoted\n"
+        }
+        _ => "a valid bearer token is required\n",
+    };
+    let mut response = Response::new(Full::from(text));
     *response.status_mut() = StatusCode::FORBIDDEN;
     if let Some(failure) = failed_login(error) {
         response.extensions_mut().insert(failure);
@@ -238,7 +244,7 @@ fn failed_login(error: ScrapeError) -> Option<RequestInfo> {
             failed_login: Some(name),
             ..RequestInfo::default()
         }),
-        ScrapeError::Denied => None,
+        ScrapeError::Denied | ScrapeError::SiteReplaced => None,
     }
 }
 

@@ -4,12 +4,13 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use admin_types::standby::{REPLACED_SITE_REFUSAL, SiteRole};
 use cluster_state::{ClusterState, Shared};
 use futures_util::future::BoxFuture;
 use http::Request;
 use http_body_util::BodyExt;
 use iam::IncomingBody;
-use s3_types::Website;
+use s3_types::{ErrorCode, S3Error, Website};
 use server_admin::update::Process;
 use server_config::Config;
 use server_http::counters::Metrics;
@@ -89,9 +90,17 @@ struct NodeBackend<S> {
 }
 
 impl<S: Service> WebsiteBackend for NodeBackend<S> {
-    fn configuration(&self, bucket: &BucketName) -> Option<Shared<Website>> {
+    fn configuration(&self, bucket: &BucketName) -> Result<Option<Shared<Website>>, S3Error> {
         let state = self.cluster_state.view();
-        state.buckets.get(bucket.as_str())?.website.clone()
+        // Redirects are served without an S3 request, which would be rejected.
+        if self.cluster_state.site_role(&state) == SiteRole::Replaced {
+            return Err(S3Error::new(
+                ErrorCode::ServiceUnavailable,
+                REPLACED_SITE_REFUSAL,
+            ));
+        }
+        let bucket = state.buckets.get(bucket.as_str());
+        Ok(bucket.and_then(|bucket| bucket.website.clone()))
     }
 
     fn send(&self, request: Request<IncomingBody>, caller: Caller) -> BoxFuture<'_, PageResponse> {

@@ -28,7 +28,8 @@ impl Iam {
             .await
     }
 
-    /// Ends a request if its credential is disabled, removed, revoked or changed.
+    /// Ends a request if its credential is disabled, removed, revoked or changed, or if the site
+    /// is replaced and no longer serves the caller.
     ///
     /// `started` is when it was authenticated. As in S3, a download may outlast its session.
     pub fn end_on_revocation(
@@ -38,13 +39,19 @@ impl Iam {
         started: Timestamp,
     ) {
         let key = request.identity.access_key().cloned();
-        if let Some((key, owner)) = key.zip(request.key_owner.clone()) {
-            let iam = Arc::clone(self);
-            connection.watch_credential(move || {
-                let state = iam.cluster_state.view();
-                iam.revalidate(&key, &owner, &state, started).map(drop)
-            });
-        }
+        let credential = key.zip(request.key_owner.clone());
+        let holds_credential = request.credential_holder().is_some();
+        let iam = Arc::clone(self);
+        connection.watch_credential(move || {
+            if !holds_credential {
+                iam.check_not_replaced()?;
+            }
+            let Some((key, owner)) = &credential else {
+                return Ok(());
+            };
+            let state = iam.cluster_state.view();
+            iam.revalidate(key, owner, &state, started).map(drop)
+        });
     }
 
     fn account(&self, request: &AuthenticatedRequest, bucket: Option<&BucketName>) -> Account {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use admin_types::standby::{REPLACED_SITE_REFUSAL, SiteRole};
 use auth::{
     AccessKey, Action, ConditionValues, Endpoint, FormClaim, Identity, Owner, RequestView,
     Resource, SecretKey, SessionKey, SignatureClaim, VerifiedSignature, verify_metrics_token,
@@ -53,6 +54,8 @@ pub enum ScrapeError {
     InvalidToken(String),
     /// There is no token, or its user may not read metrics.
     Denied,
+    /// The token is not root's, and this site is a replaced primary.
+    SiteReplaced,
 }
 
 /// A request whose signature was verified, or an anonymous request.
@@ -99,6 +102,14 @@ impl AuthenticatedRequest {
         } else {
             Ok(self)
         }
+    }
+
+    /// Returns the owner of the caller's credential. An anonymous caller has none, and neither has
+    /// the holder of a presigned URL or form.
+    pub(crate) fn credential_holder(&self) -> Option<&AccessKeyOwner> {
+        let signature = self.verified.as_ref()?;
+        let is_delegated = signature.is_presigned() || signature.is_form();
+        self.key_owner.as_deref().filter(|_| !is_delegated)
     }
 
     /// Returns whether the caller is the holder of a share link.
@@ -185,13 +196,37 @@ impl Iam {
         Ok(())
     }
 
+    /// Checks that this site serves callers other than root.
+    ///
+    /// # Errors
+    ///
+    /// `ServiceUnavailable` on a replaced primary, whose users and policies nobody can change.
+    pub fn check_not_replaced(&self) -> Result<(), S3Error> {
+        self.check_site(&self.cluster_state.view(), None)
+    }
+
+    /// On a replaced primary, admits only root and the new primary.
+    fn check_site(&self, state: &State, caller: Option<&AccessKeyOwner>) -> Result<(), S3Error> {
+        if self.cluster_state.site_role(state) != SiteRole::Replaced
+            || caller.is_some_and(AccessKeyOwner::is_root_itself)
+        {
+            return Ok(());
+        }
+        Err(S3Error::new(
+            ErrorCode::ServiceUnavailable,
+            REPLACED_SITE_REFUSAL,
+        ))
+    }
+
     fn check_enabled(&self, key_owner: &AccessKeyOwner, now: Timestamp) -> Result<(), S3Error> {
+        let is_disabled_root = self.is_root_disabled() && matches!(key_owner.owner, Owner::Root)
+            // The import acts as root, and no other administrator may have arrived yet.
+            && !self.cluster_state.view().import.phase.is_partial();
         let reason = match key_owner.provider() {
-            _ if self.root_disabled.load(Ordering::Relaxed)
-                && matches!(key_owner.owner, Owner::Root)
-                // The import acts as root, and no other administrator may have arrived yet.
-                && !self.cluster_state.view().import.phase.is_partial() =>
-            {
+            _ if is_disabled_root && self.check_not_replaced().is_err() => {
+                "Root access is disabled, and this site serves only root because its standby was promoted. Restart it with SARSEN_API_ROOT_ACCESS=on."
+            }
+            _ if is_disabled_root => {
                 "Root access is disabled by API_ROOT_ACCESS=off or `api root_access=off`; use another administrator."
             }
             _ if !key_owner.is_enabled(now) => match key_owner.suspension {
@@ -310,26 +345,33 @@ impl Iam {
         self.catch_up().await;
         self.check_staleness()?;
         let Some((claimed, token)) = credential else {
+            let state = self.cluster_state.view();
+            self.check_site(&state, None)?;
             return Ok(AuthenticatedRequest {
                 identity: Identity::Anonymous,
                 verified: None,
-                state: self.cluster_state.view(),
+                state,
                 key_owner: None,
             });
         };
-        let (state, key_owner) = match token {
-            None => self.resolve_access_key(claimed).await?,
-            Some(token) => self.resolve_session(claimed, token, now).await?,
+        let resolved = match token {
+            None => self.resolve_access_key(claimed).await,
+            Some(token) => self.resolve_session(claimed, token, now).await,
         };
+        // The new primary may have issued the credential. The code still counts as a failed login.
+        let (state, key_owner) = resolved.map_err(|error| match self.check_not_replaced() {
+            Ok(()) => error,
+            Err(refusal) => S3Error::new(error.code, refusal.message),
+        })?;
         let verified = verify(&key_owner).map_err(|error| map_auth_error(&error))?;
+        let request = AuthenticatedRequest::from_signature(verified, Arc::clone(&key_owner), state);
+        self.check_site(&request.state, request.credential_holder())?;
         self.check_enabled(&key_owner, now)?;
         self.check_issuer(&key_owner).await?;
         if let Some(session) = &key_owner.session {
             self.sessions.record(session, now);
         }
-        Ok(AuthenticatedRequest::from_signature(
-            verified, key_owner, state,
-        ))
+        Ok(request)
     }
 
     /// Checks that the credential of a request in progress is still valid, and returns the caller
@@ -350,6 +392,7 @@ impl Iam {
         self.check_staleness()?;
         let state = self.cluster_state.view();
         let Some((key, before)) = ctx.identity().access_key().zip(ctx.key_owner()) else {
+            self.check_site(&state, None)?;
             return Ok((ctx.with_current_state(None, now), state));
         };
         let current = self.revalidate(key, before, &state, now)?;
@@ -384,6 +427,7 @@ impl Iam {
         if current.secret != before.secret {
             return Err(map_auth_error(&auth::Error::SignatureMismatch));
         }
+        self.check_site(state, Some(&*current))?;
         self.check_enabled(&current, now)?;
         Ok(current)
     }
@@ -425,6 +469,8 @@ impl Iam {
         let found =
             verified.and_then(|verified| Some((key_owner(verified.access_key())?, verified)));
         let (key_owner, verified) = found.ok_or(ScrapeError::InvalidToken(claimed))?;
+        self.check_site(&state, Some(&*key_owner))
+            .map_err(|_| ScrapeError::SiteReplaced)?;
         let scraper = AuthenticatedRequest::from_signature(verified, key_owner, Arc::clone(&state));
         let ctx = self.request_context(&scraper, || context);
         let permit = ctx.authorize(&state, Action::Prometheus, Resource::Service);

@@ -36,6 +36,7 @@ pub(crate) struct AccessKeyOwner {
     pub(crate) suspension: Option<Suspension>,
     /// Whether the key has the restrictions of a share link.
     pub(crate) is_link: bool,
+    is_service_account: bool,
     enabled: bool,
     expires_ms: Option<u64>,
     /// The most recently used signing key, so that it is derived once per day and region. Sessions
@@ -68,6 +69,7 @@ impl AccessKeyOwner {
             secret,
             session: None,
             is_link: false,
+            is_service_account: false,
             grant: None,
             token_key_id: 0,
             enabled,
@@ -101,6 +103,7 @@ impl AccessKeyOwner {
         Some(Self {
             enabled: key_owner.enabled && key.enabled && !state.is_key_revoked(key),
             is_link: key.has_link_name(),
+            is_service_account: true,
             grant: key.federated.clone(),
             expires_ms: key.expires_ms,
             ..key_owner
@@ -132,6 +135,13 @@ impl AccessKeyOwner {
             token_key_id,
             ..key_owner
         })
+    }
+
+    /// Returns whether this is the credential of root or of the primary site, or a session of root
+    /// without a policy, as the console uses. Root's other credentials are made for other callers.
+    pub(crate) fn is_root_itself(&self) -> bool {
+        let has_policy = self.session.iter().any(|session| session.policy.is_some());
+        matches!(self.owner, Owner::Root) && !self.is_service_account && !has_policy
     }
 
     pub(crate) fn is_enabled(&self, now: Timestamp) -> bool {

@@ -14,6 +14,9 @@ metadata:
   {{- end }}
 spec:
   type: {{ $service.type }}
+  {{- if $service.publishNotReadyAddresses }}
+  publishNotReadyAddresses: true
+  {{- end }}
   {{- with $service.clusterIP }}
   clusterIP: {{ quote . }}
   {{- end }}

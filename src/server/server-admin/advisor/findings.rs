@@ -46,6 +46,12 @@ impl Findings {
         self.remedies.insert(check, remedy.into());
     }
 
+    /// Removes the findings of a check.
+    pub(super) fn remove(&mut self, check: Check) {
+        self.single.remove(&check);
+        self.groups.retain(|(other, ..), _| *other != check);
+    }
+
     pub(super) fn into_report(mut self) -> Report {
         for ((check, noun, condition), names) in std::mem::take(&mut self.groups) {
             let subject = list_names(&Vec::from_iter(names.iter().map(String::as_str)));

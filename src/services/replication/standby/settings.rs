@@ -409,7 +409,10 @@ async fn find_extra_buckets(
     let extra = names
         .iter()
         .filter(|name| !state.buckets.contains_key(name) && !is_deleted(name.as_str()));
+    let extra = Vec::from_iter(extra.cloned());
+    copier.close_if_replaced(&extra).await?;
     Ok(extra
+        .iter()
         .map(|name| format!("bucket {name}: exists only on the standby"))
         .collect())
 }
