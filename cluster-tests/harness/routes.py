@@ -136,6 +136,7 @@ ADMIN = [
     ("POST", "revoke-tokens/builtin", "tokenRevokeType=any&user=nobody", "RemoveServiceAccount"),
     ("GET", "temporary-account-info", "accessKey=none", "ListTemporaryAccounts"),
     ("GET", "idp/openid/list-access-keys-bulk", "all=true", "ListUsers +ListServiceAccounts"),
+    ("POST", "idp/openid/rebind", "configName=none&users=keep", "ConfigUpdate"),
     ("GET", "whoami", "", "any GetUser"),
     ("POST", "access/check", "", "any GetUser"),
     ("GET", "access/actions", "", "any GetUser"),

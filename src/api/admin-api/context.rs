@@ -18,7 +18,7 @@ use cluster_state::{
     ClusterState, Command, IdentityChange, IndexKey, PolicyTarget, ProposeError, ServiceAccount,
     State, Suspension,
 };
-use iam::{ClientConnection, RequestContext, RequestedChanges};
+use iam::{ClientConnection, Iam, RequestContext, RequestedChanges};
 use kms::Keyring;
 use notify::Notifier;
 use parking_lot::Mutex;
@@ -48,6 +48,7 @@ pub struct AdminContext {
     /// Snapshot of the cluster state at the start of the request.
     pub state: Arc<State>,
     pub(crate) cluster_state: Arc<ClusterState>,
+    pub(crate) iam: Arc<Iam>,
     pub(crate) deployment: Arc<dyn Deployment>,
     pub(crate) keyring: Arc<Keyring>,
     pub(crate) replicator: Arc<Replicator>,

@@ -5,6 +5,7 @@ pub(crate) mod account;
 pub(crate) mod federated_keys;
 pub(crate) mod groups;
 pub(crate) mod import;
+pub(crate) mod issuers;
 pub(crate) mod links;
 pub(crate) mod policies;
 pub(crate) mod root;

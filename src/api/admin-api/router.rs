@@ -171,6 +171,7 @@ impl AdminHandler {
             now,
             state: Arc::clone(&identified.state),
             cluster_state: Arc::clone(&self.cluster_state),
+            iam: Arc::clone(&self.iam),
             deployment: Arc::clone(&self.deployment),
             replicator: Arc::clone(&self.replicator),
             notifier: Arc::clone(&self.notifier),
@@ -478,6 +479,7 @@ async fn dispatch(op: Op, ctx: AdminContext) -> Result<AdminResponse, S3Error> {
         Op::ListOidcKeys(only, user_filter, key_types) => {
             sessions::list_oidc(only.as_deref(), &user_filter, key_types, &ctx).await
         }
+        Op::RebindIssuer(request) => request.handle(&ctx).await,
         Op::RotateRoot => root::rotate(&ctx).await,
         Op::ListKeysBulk(realm, user_filter, key_types) => {
             service_accounts::list_bulk(realm, &user_filter, key_types, &ctx).await

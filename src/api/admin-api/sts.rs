@@ -327,7 +327,8 @@ impl StsHandler {
         Ok((Owner::User(ldap_user.dn), state))
     }
 
-    /// Records the issuer of an OIDC user's provider, if it has changed.
+    /// Records the issuer of an OIDC user's provider, if it has changed. While the former issuer's
+    /// users have rights that this user could inherit by name, the login fails instead.
     async fn bind_issuer(&self, user: &OidcUser, now: Timestamp) -> Result<(), S3Error> {
         let state = self.cluster_state.view();
         if state.format_level < FormatLevel::V10
@@ -336,6 +337,17 @@ impl StsHandler {
             return Ok(());
         }
         let (provider, issuer) = (user.provider.clone(), user.issuer.clone());
+        if state.has_rights_of_former_issuer(&provider, &issuer, now.as_millis()) {
+            tracing::warn!(
+                provider,
+                issuer,
+                "rejected a login, because the issuer of the OIDC provider has changed; run `sarsen idp openid rebind`"
+            );
+            let message = "The issuer of the OIDC provider has changed, and the former one's users \
+                           have access keys, grants or jobs. An administrator must restore it, or \
+                           run `sarsen idp openid rebind`.";
+            return Err(S3Error::new(ErrorCode::ServiceUnavailable, message));
+        }
         tracing::info!(provider, issuer, "recording the issuer of an OIDC provider");
         let change = IdentityChange::BindIssuer { provider, issuer };
         let now_ms = now.as_millis();

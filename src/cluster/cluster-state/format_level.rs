@@ -148,9 +148,10 @@ impl IdentityChange {
             Self::SetLdapUser { id, spelling, .. } if id.is_some() || spelling.is_some() => {
                 FormatLevel::V10
             }
-            Self::RevokeSession { .. } | Self::BindLdapGroup { .. } | Self::BindIssuer { .. } => {
-                FormatLevel::V10
-            }
+            Self::RevokeSession { .. }
+            | Self::BindLdapGroup { .. }
+            | Self::BindIssuer { .. }
+            | Self::ConfirmIssuer { .. } => FormatLevel::V10,
             Self::SetUser { credential, .. } => credential.required_level(),
             Self::SetServiceAccount { key, .. } => key.credential.required_level(),
             Self::SetSecret { .. }

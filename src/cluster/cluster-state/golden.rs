@@ -368,7 +368,7 @@ fn ldap_commands_apply_without_losing_a_field() {
 fn identity_bindings_apply_without_losing_a_field() {
     let state = apply_commands(6000, include_str!("golden/level-10/identities.jsonl"));
     let expected = r#"{"users":{"cn=é,o=z":{"ldap_id":"2","ldap_spelling":"cn=É,o=z","policies":[]}},
-        "groups":{"cn=g,o=z":{"ldap_id":"3"}},"issuers":{"openid":"https://a"}}"#;
+        "groups":{"cn=g,o=z":{"ldap_id":"3"}},"issuers":{"openid":"https://b"}}"#;
     assert_preserves(&state.identities, expected);
 }
 

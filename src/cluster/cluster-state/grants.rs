@@ -67,15 +67,43 @@ impl Departed<'_> {
 
 impl State {
     /// Whether a service account has ended with its federated owner, or a link with its bucket.
+    pub fn is_key_revoked(&self, key: &ServiceAccount) -> bool {
+        self.identities.is_owner_revoked(key) || self.is_link_orphaned(key)
+    }
+
+    /// Whether a service account is that of a link whose bucket was deleted.
     ///
     /// A link is only written under the ID of its bucket, so a bucket that was created after the
     /// last write is another one.
-    pub fn is_key_revoked(&self, key: &ServiceAccount) -> bool {
-        let is_bucket_gone = |name: BucketName| {
+    pub fn is_link_orphaned(&self, key: &ServiceAccount) -> bool {
+        key.link_bucket().is_some_and(|name: BucketName| {
             let bucket = self.buckets.get(name.as_str());
             bucket.is_none_or(|bucket| bucket.created_epoch().as_u64() > key.revision)
+        })
+    }
+
+    /// Whether [`IdentityChange::BindIssuer`] would end an access key, a grant or a bulk job of a
+    /// provider's former issuer. Only an administrator may then change the issuer.
+    pub fn has_rights_of_former_issuer(&self, provider: &str, issuer: &str, now_ms: u64) -> bool {
+        let identities = &self.identities;
+        let is_live = |name: &String| {
+            identities.service_accounts.get(name).is_some_and(|key| {
+                key.expires_ms.is_none_or(|end| end > now_ms) && !self.is_key_revoked(key)
+            })
         };
-        self.identities.is_owner_revoked(key) || key.link_bucket().is_some_and(is_bucket_gone)
+        let has_grants = || {
+            let mut jobs = self.bulk_jobs.values();
+            jobs.any(|job| !job.is_orphaned && provider_of(&job.caller.user) == Some(provider))
+                || !self
+                    .policies_without(&Departed::Provider(provider))
+                    .is_empty()
+        };
+        let previous = identities.issuers.get(provider);
+        identities
+            .keys_of_other_issuers(provider, issuer)
+            .iter()
+            .any(is_live)
+            || previous.is_some_and(|previous| previous != issuer) && has_grants()
     }
 
     /// Applies a change of identities, and ends what the removed or replaced ones held.

@@ -214,6 +214,14 @@ pub enum IdentityChange {
         /// The value of the `iss` claim.
         issuer: String,
     },
+    /// Records the issuer of an OIDC provider, whose subjects are those of its former issuer and
+    /// keep their access keys and grants.
+    ConfirmIssuer {
+        /// The prefix of the names of its users.
+        provider: String,
+        /// The value of the `iss` claim.
+        issuer: String,
+    },
     /// Records the outcome of looking up LDAP users, which may start or end their suspension.
     RecordLdapLookups {
         /// Their distinguished names. Unknown ones are ignored.
@@ -386,6 +394,10 @@ impl Identities {
             }
             IdentityChange::BindIssuer { provider, issuer } => {
                 self.bind_issuer(provider, issuer);
+                Ok(())
+            }
+            IdentityChange::ConfirmIssuer { provider, issuer } => {
+                self.confirm_issuer(provider, issuer);
                 Ok(())
             }
             IdentityChange::RecordLdapLookups { users, outcome } => {

@@ -183,10 +183,14 @@ impl Iam {
         *self.issuers.write() = issuers;
     }
 
+    /// Returns the issuer of an enabled provider, if it has one.
+    pub fn issuer(&self, provider: &str) -> Option<Arc<dyn Issuer>> {
+        self.issuers.read().get(provider).cloned()
+    }
+
     /// Rejects a credential from the time when its provider's name belonged to another issuer.
     async fn check_issuer(&self, key_owner: &AccessKeyOwner) -> Result<(), S3Error> {
-        let issuer = |name: &str| self.issuers.read().get(name).cloned();
-        if let Some(issuer) = key_owner.provider().and_then(issuer)
+        if let Some(issuer) = key_owner.provider().and_then(|name| self.issuer(name))
             && let Some(claims) = key_owner.claims()
             && !issuer.has_issued(claims).await?
         {

@@ -15,6 +15,9 @@ pub type Claims = BTreeMap<String, Vec<String>>;
 
 /// An identity provider whose name may have belonged to another issuer before.
 pub trait Issuer: Send + Sync {
+    /// Fetches the `iss` claim that the provider's tokens have now. `None` if it is unavailable.
+    fn fetch_name(&self) -> Pin<Box<dyn Future<Output = Option<String>> + Send + '_>>;
+
     /// Returns whether a credential with these claims was issued for one of this issuer's users.
     ///
     /// # Errors

@@ -103,6 +103,12 @@ fn describe_identity(change: &IdentityChange) -> Option<String> {
         IdentityChange::RemoveGroupMembers { group, users } => {
             format!("remove from group {group}: {}", join(users))
         }
+        IdentityChange::BindIssuer { provider, issuer } => {
+            format!("set issuer of {provider} to {issuer}, and remove its former users")
+        }
+        IdentityChange::ConfirmIssuer { provider, issuer } => {
+            format!("set issuer of {provider} to {issuer}, and keep its users")
+        }
         IdentityChange::RemoveGroup { name } => format!("remove group {name}"),
         _ => return None,
     })

@@ -103,6 +103,7 @@ pub(crate) fn check_change(change: &IdentityChange, ctx: &AdminContext) -> Resul
         | IdentityChange::SetPolicy { .. }
         | IdentityChange::AssignPolicies { .. }
         | IdentityChange::AddGroupMembers { .. }
+        | IdentityChange::ConfirmIssuer { .. }
         // These can lift a Deny.
         | IdentityChange::RemovePolicy { .. }
         | IdentityChange::RemoveGroupMembers { .. }

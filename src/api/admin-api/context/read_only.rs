@@ -24,6 +24,9 @@ pub(crate) fn check_writable(command: &Command, ctx: &AdminContext) -> Result<()
                 | IdentityChange::RevokeFederatedSessions { .. }
                 | IdentityChange::RevokeSessionsOfKind { .. }
                 | IdentityChange::RevokeSession { .. }
+                // Each site records the issuers of its own OIDC providers.
+                | IdentityChange::BindIssuer { .. }
+                | IdentityChange::ConfirmIssuer { .. }
         ),
         command => command.configured_bucket().is_some(),
     };

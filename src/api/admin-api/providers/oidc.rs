@@ -61,7 +61,8 @@ pub(crate) fn user_name(provider: &str, subject: &str) -> String {
     format!("{}={subject}", provider_name(provider))
 }
 
-fn provider_name(provider: &str) -> String {
+/// Returns the prefix of the names of a provider's users.
+pub(crate) fn provider_name(provider: &str) -> String {
     match provider {
         "" => "openid".to_owned(),
         provider => format!("openid-{provider}"),
@@ -290,11 +291,18 @@ impl OidcProvider {
 }
 
 impl Issuer for OidcProvider {
+    fn fetch_name(&self) -> BoxFuture<'_, Option<String>> {
+        Box::pin(async move { Some(self.cache().refresh().await?.issuer.clone()) })
+    }
+
     fn has_issued<'a>(&'a self, claims: &'a Claims) -> BoxFuture<'a, Result<bool, S3Error>> {
         Box::pin(async move {
             let Some(issuer) = claims.get(ISSUER_KEY).and_then(|values| values.first()) else {
                 return Ok(false);
             };
+            if let Some(metadata) = self.cache().get() {
+                return Ok(metadata.issuer == *issuer);
+            }
             // These need no request, so that credentials outlast an outage of the provider.
             let standard_url = format!("{}{DISCOVERY_PATH}", issuer.trim_end_matches('/'));
             if self.config.discovery_url == *standard_url
@@ -302,10 +310,7 @@ impl Issuer for OidcProvider {
             {
                 return Ok(true);
             }
-            let metadata = match self.cache().get() {
-                None => self.cache().refresh().await,
-                cached => cached,
-            };
+            let metadata = self.cache().refresh().await;
             Ok(metadata.ok_or(ErrorCode::ServiceUnavailable)?.issuer == *issuer)
         })
     }

@@ -15,6 +15,7 @@ use crate::cluster::standby::StandbyOp;
 use crate::cluster::tenants::TenantOp;
 use crate::config::ConfigOp;
 use crate::iam::access::AccessOp;
+use crate::iam::issuers::RebindRequest;
 use crate::iam::links::LinkOp;
 use crate::iam::sessions::RevokeRequest;
 use crate::iam::{
@@ -70,6 +71,7 @@ pub(crate) enum Op {
     ListKeysBulk(Realm, UserFilter, KeyTypes),
     /// Lists the access keys of the users of one OIDC provider, or of all providers.
     ListOidcKeys(Option<String>, UserFilter, KeyTypes),
+    RebindIssuer(RebindRequest),
     /// Lists the access keys of an LDAP user.
     ListLdapKeys(String, KeyTypes),
     Access(AccessOp),
@@ -217,6 +219,9 @@ impl Op {
         let (realm, path) = match path.split_once('/') {
             Some(("builtin", path)) => (Realm::Builtin, path),
             Some(("ldap", path)) => (Realm::Ldap, path),
+            Some(("openid", "rebind")) if method == Method::POST => {
+                return Ok(Some(Self::RebindIssuer(RebindRequest::parse(query)?)));
+            }
             Some(("openid", "list-access-keys-bulk")) if method == Method::GET => {
                 let only = query
                     .value("configName")
@@ -310,6 +315,7 @@ impl Op {
             Self::RemoveServiceAccount(_) | Self::RevokeSessions(_) => {
                 &[Action::RemoveServiceAccount]
             }
+            Self::RebindIssuer(_) => &[Action::ConfigUpdate],
             Self::SessionInfo(_) => &[Action::ListTemporaryAccounts],
             Self::ServiceAccountInfo(_)
             | Self::AccessKeyInfo(_)

@@ -26,6 +26,11 @@ pub(crate) enum IdpCommand {
 pub(crate) enum OpenidCommand {
     #[command(flatten)]
     Provider(providers::ProviderCommand),
+    /// Accept a provider's changed issuer.
+    ///
+    /// Logins fail after such a change while users of the former issuer have access keys, share
+    /// links, jobs or grants in bucket policies. Restoring the issuer also restores those.
+    Rebind(providers::RebindArgs),
     /// Manage the temporary credentials of OIDC users.
     #[command(subcommand)]
     Accesskey(OpenidKeyCommand),
@@ -58,6 +63,7 @@ impl IdpCommand {
                 OpenidKeyCommand::List { list, .. } => list.run(session, "openid").await,
                 OpenidKeyCommand::Info(info) => info.run(session, ACCESS_KEY_INFO).await,
             },
+            Self::Openid(OpenidCommand::Rebind(rebind)) => rebind.run(session).await,
             Self::Openid(OpenidCommand::Provider(provider)) => {
                 provider.run(session, "openid").await
             }

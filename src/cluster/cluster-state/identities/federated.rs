@@ -56,13 +56,38 @@ impl Identities {
 
     pub(super) fn bind_issuer(&mut self, provider: &str, issuer: &str) {
         self.issuers.insert(provider.to_owned(), issuer.to_owned());
-        let ended = self.service_accounts.iter().filter(|(_, key)| {
-            let grant = key.owner.as_ref().zip(key.federated.as_ref());
-            grant.is_some_and(|(user, grant)| self.has_former_issuer(user, &grant.claims))
-        });
-        for name in Vec::from_iter(ended.map(|(name, _)| name.clone())) {
+        for name in self.keys_of_other_issuers(provider, issuer) {
             self.service_accounts.remove(&name);
         }
+    }
+
+    pub(super) fn confirm_issuer(&mut self, provider: &str, issuer: &str) {
+        self.issuers.insert(provider.to_owned(), issuer.to_owned());
+        for name in self.keys_of_other_issuers(provider, issuer) {
+            if let Some(mut key) = self.service_accounts.get_mut(&name)
+                && let Some(grant) = key.federated.as_mut()
+            {
+                grant
+                    .claims
+                    .insert(ISSUER_KEY.to_owned(), vec![issuer.to_owned()]);
+            }
+        }
+    }
+
+    /// Returns the names of the service accounts that a provider's users have created under
+    /// another issuer.
+    pub(crate) fn keys_of_other_issuers(&self, provider: &str, issuer: &str) -> Vec<String> {
+        let keys = self.service_accounts.iter().filter(|(_, key)| {
+            let grant = key.owner.as_ref().zip(key.federated.as_ref());
+            grant.is_some_and(|(user, grant)| {
+                let claimed = grant
+                    .claims
+                    .get(ISSUER_KEY)
+                    .and_then(|values| values.first());
+                provider_of(user) == Some(provider) && claimed.map(String::as_str) != Some(issuer)
+            })
+        });
+        keys.map(|(name, _)| name.clone()).collect()
     }
 }
 

@@ -182,6 +182,10 @@ pub(super) const ROUTES: &[Route] = routes! {
             "configName allConfigs=boolean users=list all=boolean"
             "listType=all|svcacc-only|sts-only|users-only",
             Empty => Encrypted<Vec<keys::OidcProviderKeys>>;
+        /// Accepts the changed issuer of an OIDC provider, and keeps or removes the access keys and
+        /// grants of the former issuer's users.
+        POST "idp/openid/rebind" ["ConfigUpdate"] "configName users!=keep|remove",
+            Empty => NoContent;
         /// Revokes all STS sessions of a user, or those of one type.
         POST "revoke-tokens/{realm}" ["RemoveServiceAccount"]
             "realm!=builtin|ldap|openid user tokenRevokeType fullRevoke=boolean",

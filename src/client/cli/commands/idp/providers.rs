@@ -44,6 +44,40 @@ pub(crate) struct ProviderArgs {
     name: String,
 }
 
+/// Arguments of `idp openid rebind`.
+#[derive(Args)]
+pub(crate) struct RebindArgs {
+    #[command(flatten)]
+    provider: ProviderArgs,
+    /// The provider was only renamed: its users keep their access keys, links and grants.
+    #[arg(long, required_unless_present = "remove_users")]
+    keep_users: bool,
+    /// It is another provider: permanently remove those of the former issuer's users.
+    #[arg(long, conflicts_with = "keep_users")]
+    remove_users: bool,
+}
+
+impl RebindArgs {
+    pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
+        let ProviderArgs { alias, name } = &self.provider;
+        let client = session.client(&session.parse_remote(alias)?.alias)?;
+        let users = if self.remove_users && !self.keep_users {
+            "remove"
+        } else {
+            "keep"
+        };
+        let request = AdminRequest::new(&client, Method::POST, "idp/openid/rebind");
+        request
+            .query("configName", name)
+            .query("users", users)
+            .send()
+            .await?;
+        let record = json!({ "type": "openid", "name": name, "users": users });
+        let line = format!("Accepted the current issuer of openid provider `{name}`.");
+        session.output.print(record, line)
+    }
+}
+
 /// A provider and its new settings.
 #[derive(Args)]
 pub(crate) struct ProviderSettingsArgs {
