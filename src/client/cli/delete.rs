@@ -2,10 +2,13 @@
 
 use std::sync::Arc;
 
-use s3_client::{Deleted, Deletion, S3Client};
+use http::header::SERVER;
+use http::{HeaderValue, Method};
+use s3_client::{ApiRequest, Deleted, Deletion, S3Client, SERVER_ID};
 
 use crate::error::Error;
 use crate::location::RemotePath;
+use crate::output::Output;
 
 /// S3's limit on objects per DeleteObjects request.
 const MAX_BATCH_LEN: usize = 1000;
@@ -22,17 +25,33 @@ pub(crate) struct DeleteOutcome {
     pub(crate) result: Result<Option<String>, Error>,
 }
 
+/// The kinds of server, by how they treat the conditions of a deletion.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Server {
+    /// Checks the ETag and the modification time.
+    Sarsen,
+    /// Ignores both.
+    Minio,
+    /// May check the ETag.
+    Other,
+}
+
 /// Collects objects of one bucket and deletes them in batches.
 pub(crate) struct BatchDeleter {
     client: Arc<S3Client>,
     bucket: RemotePath,
     batch: Vec<Deletion>,
+    /// Known from the first conditional deletion.
+    server: Option<Server>,
+    /// The program's name, for the warning about an unchecked condition.
+    program: String,
+    has_warned: bool,
     /// Whether to bypass GOVERNANCE retention.
     pub(crate) bypass_governance: bool,
 }
 
 impl BatchDeleter {
-    pub(crate) fn new(client: Arc<S3Client>, path: &RemotePath) -> Self {
+    pub(crate) fn new(program: &str, client: Arc<S3Client>, path: &RemotePath) -> Self {
         let bucket = RemotePath {
             key: String::new(),
             ..path.clone()
@@ -41,6 +60,9 @@ impl BatchDeleter {
             client,
             bucket,
             batch: Vec::new(),
+            server: None,
+            program: program.to_owned(),
+            has_warned: false,
             bypass_governance: false,
         }
     }
@@ -55,37 +77,101 @@ impl BatchDeleter {
         }
     }
 
-    /// Deletes the queued objects and returns their outcomes. An object that no longer has the
-    /// requested ETag is kept, and has no outcome.
+    /// Deletes the queued objects and returns their outcomes. An object that no longer meets the
+    /// conditions of its deletion is kept, and has no outcome.
     pub(crate) async fn flush(&mut self) -> Result<Vec<DeleteOutcome>, Error> {
-        let batch = std::mem::take(&mut self.batch);
+        let mut batch = std::mem::take(&mut self.batch);
+        if self.server.is_none() && batch.iter().any(|deletion| deletion.etag.is_some()) {
+            self.server = Some(self.identify_server().await?);
+        }
+        if self.server != Some(Server::Sarsen) {
+            batch
+                .iter_mut()
+                .for_each(|deletion| deletion.modified = None);
+        }
         let mut done = Vec::new();
-        let mut unconditional = Vec::new();
+        let mut retried = Vec::new();
         match self.send(&batch).await {
-            Err(error) if may_reject_etag(&error) && batch.iter().any(|it| it.etag.is_some()) => {
-                unconditional = batch;
-            }
+            Err(error) if batch.iter().any(|it| self.may_relax(it, &error)) => retried = batch,
             results => {
                 for (deletion, result) in batch.into_iter().zip(results?) {
-                    match result.as_ref().err().filter(|_| deletion.etag.is_some()) {
-                        Some(error) if may_reject_etag(error) => unconditional.push(deletion),
-                        Some(error) if CHANGED_CODES.contains(&error.code()) => {}
+                    match &result {
+                        Err(error) if self.may_relax(&deletion, error) => retried.push(deletion),
                         _ => done.push((deletion, result)),
                     }
                 }
             }
         }
-        for deletion in &mut unconditional {
-            deletion.etag = None;
+        for deletion in &mut retried {
+            deletion.modified = None;
+            deletion
+                .etag
+                .take_if(|_| self.server != Some(Server::Sarsen));
         }
-        let results = self.send(&unconditional).await?;
-        done.extend(unconditional.into_iter().zip(results));
+        let results = self.send(&retried).await?;
+        if results.iter().any(Result::is_ok) || self.server == Some(Server::Minio) {
+            self.warn_unchecked();
+        }
+        done.extend(retried.into_iter().zip(results));
+        done.retain(|(deletion, result)| {
+            let code = result.as_ref().err().map(s3_client::Error::code);
+            deletion.etag.is_none() || code.is_none_or(|code| !CHANGED_CODES.contains(&code))
+        });
         let outcomes = done.into_iter().map(|(deletion, result)| DeleteOutcome {
             object: self.bucket.join(&deletion.key),
             version: deletion.version,
             result: result.map(|deleted| deleted.marker_id).map_err(Error::from),
         });
         Ok(outcomes.collect())
+    }
+
+    /// Identifies the server by headers that it also sends to a caller without permissions.
+    async fn identify_server(&self) -> ClientResult<Server> {
+        // This makes Sarsen send its ID. A proxy may replace the `Server` header.
+        let request = ApiRequest::new(Method::HEAD, &self.bucket.bucket, "").header(
+            "x-minio-source-proxy-request",
+            HeaderValue::from_static("false"),
+        );
+        let headers = match self.client.send(&request).await {
+            Ok(response) => response.headers,
+            Err(s3_client::Error::Api(error)) if !error.is_retryable() => error.headers,
+            Err(error) => return Err(error),
+        };
+        Ok(if headers.contains_key(SERVER_ID) {
+            Server::Sarsen
+        } else if headers.get(SERVER).is_some_and(|name| name == "MinIO") {
+            Server::Minio
+        } else {
+            Server::Other
+        })
+    }
+
+    /// Returns whether a rejected deletion is repeated with fewer conditions.
+    fn may_relax(&self, deletion: &Deletion, error: &s3_client::Error) -> bool {
+        let is_unsupported = matches!(error.code(), "NotImplemented" | "MalformedXML");
+        if self.server == Some(Server::Sarsen) {
+            // Release 0.1.0 checks only the ETag, which is never dropped.
+            deletion.modified.is_some() && is_unsupported
+        } else {
+            // AWS requires `s3:GetObject` for the condition.
+            deletion.etag.is_some() && (is_unsupported || error.code() == "AccessDenied")
+        }
+    }
+
+    fn warn_unchecked(&mut self) {
+        if std::mem::replace(&mut self.has_warned, true) {
+            return;
+        }
+        let missed = match self.server {
+            Some(Server::Sarsen) => "rewritten with the same data",
+            _ => "overwritten",
+        };
+        let message = format!(
+            "`{}`: the check for changed objects is unavailable, so an object that is {missed} \
+             while this command runs can be removed",
+            self.bucket
+        );
+        Output::print_warning(&self.program, &message);
     }
 
     async fn send(&self, batch: &[Deletion]) -> ClientResult<Vec<ClientResult<Deleted>>> {
@@ -96,13 +182,4 @@ impl BatchDeleter {
             .delete_objects(&self.bucket.bucket, batch, self.bypass_governance)
             .await
     }
-}
-
-/// Returns whether a deletion may succeed without its ETag. Some servers do not implement that
-/// condition, and AWS requires `s3:GetObject` for it.
-fn may_reject_etag(error: &s3_client::Error) -> bool {
-    matches!(
-        error.code(),
-        "NotImplemented" | "MalformedXML" | "AccessDenied"
-    )
 }

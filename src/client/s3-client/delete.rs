@@ -1,7 +1,8 @@
 //! DeleteObject and DeleteObjects.
 
 use http::{HeaderMap, Method, StatusCode};
-use s3_types::{Document, Element};
+use s3_types::{Document, Element, iso8601};
+use types::Timestamp;
 
 use crate::client::S3Client;
 use crate::error::{ApiError, Error};
@@ -25,6 +26,8 @@ pub struct Deletion {
     pub version: Option<String>,
     /// The unquoted ETag that the version must have. Some servers ignore it.
     pub etag: Option<String>,
+    /// The modification time that the version must have, to the second. Few servers accept it.
+    pub modified: Option<Timestamp>,
 }
 
 impl RemoteKey<'_> {
@@ -88,12 +91,19 @@ impl S3Client {
         bypass_governance: bool,
     ) -> Result<Vec<Result<Deleted, Error>>, Error> {
         let mut document = Document::new("Delete");
-        for Deletion { key, version, etag } in objects {
+        for Deletion {
+            key,
+            version,
+            etag,
+            modified,
+        } in objects
+        {
             let etag = etag.as_ref().map(|etag| format!("\"{etag}\""));
             document.element("Object", |document| {
                 document.text("Key", key);
                 document.optional("VersionId", version.as_deref());
                 document.optional("ETag", etag.as_deref());
+                document.optional("LastModifiedTime", modified.map(iso8601).as_deref());
             });
         }
         let request = ApiRequest::new(Method::POST, bucket, "").query("delete", "");

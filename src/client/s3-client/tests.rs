@@ -135,7 +135,7 @@ async fn batch_deletion_fails_for_versions_that_the_result_omits() {
     let objects = objects.map(|(key, id)| crate::Deletion {
         key: key.to_owned(),
         version: id.map(str::to_owned),
-        etag: None,
+        ..crate::Deletion::default()
     });
     let outcomes = client.delete_objects("b", &objects, false).await.unwrap();
     let codes = outcomes

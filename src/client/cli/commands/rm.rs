@@ -238,7 +238,7 @@ impl RmArgs {
         }
         let deletion = self.to_deletion(target.key.clone(), self.version_id.clone(), &entry);
         if deletion.etag.is_some() {
-            let mut deleter = BatchDeleter::new(client, target);
+            let mut deleter = BatchDeleter::new(&session.program, client, target);
             deleter.bypass_governance = self.bypass;
             deleter.add(deletion).await?;
             return self.print_outcomes(session, deleter.flush().await?, failed);
@@ -274,7 +274,7 @@ impl RmArgs {
         let folder = target.key[..target.key.len() - base.len()].to_owned();
         let mut lister =
             BucketLister::with_prefix(Arc::clone(client), target, mode, Depth::Recursive);
-        let mut deleter = BatchDeleter::new(Arc::clone(client), target);
+        let mut deleter = BatchDeleter::new(&session.program, Arc::clone(client), target);
         deleter.bypass_governance = self.bypass;
         while let Some(entry) = lister.next().await? {
             // `a` matches `a` and, with --recursive, `a/b`, but never `ab`.
@@ -324,7 +324,13 @@ impl RmArgs {
         let is_replaceable = version.as_deref().is_none_or(|id| id == NULL_VERSION);
         let etag =
             (is_filtered && is_replaceable && !entry.etag.is_empty()).then(|| entry.etag.clone());
-        Deletion { key, version, etag }
+        let modified = etag.is_some().then_some(entry.modified);
+        Deletion {
+            key,
+            version,
+            etag,
+            modified,
+        }
     }
 
     fn print_outcomes(
@@ -416,7 +422,8 @@ fn format_line(action: &str, object: &dyn Display, version: Option<&str>) -> Str
 
 /// Deletes all object versions in a bucket and aborts its multipart uploads.
 pub(crate) async fn empty_bucket(client: &Arc<S3Client>, bucket: &RemotePath) -> Result<(), Error> {
-    let mut deleter = BatchDeleter::new(Arc::clone(client), bucket);
+    // Deletions without conditions cause no warning, which would name the program.
+    let mut deleter = BatchDeleter::new("", Arc::clone(client), bucket);
     let mut lister = BucketLister::in_folder(
         Arc::clone(client),
         bucket,
@@ -429,7 +436,7 @@ pub(crate) async fn empty_bucket(client: &Arc<S3Client>, bucket: &RemotePath) ->
                 let deletion = Deletion {
                     key: entry.name,
                     version: entry.version.map(|version| version.id),
-                    etag: None,
+                    ..Deletion::default()
                 };
                 deleter.add(deletion).await?
             }

@@ -161,7 +161,11 @@ impl FolderSync<'_> {
             let report = |outcome: DeleteOutcome| {
                 report(Location::Remote(outcome.object), outcome.result.map(drop))
             };
-            let mut deleter = BatchDeleter::new(self.session.client(&remote.alias)?, remote);
+            let mut deleter = BatchDeleter::new(
+                &self.session.program,
+                self.session.client(&remote.alias)?,
+                remote,
+            );
             for name in names {
                 let deletion = Deletion {
                     key: remote.join(name).key,
