@@ -65,6 +65,8 @@ pub(crate) struct Tally {
     pub(crate) has_imports: bool,
     /// Whether the verification found versions missing, or could not finish.
     pub(crate) is_incomplete: bool,
+    /// Whether the target would publish the versions, so that the pass leaves them out.
+    pub(crate) is_exposed: bool,
     /// See [`History::uncopied`].
     pub(crate) uncopied: BTreeSet<u64>,
     /// Whether the target may lack other versions too.
@@ -116,6 +118,9 @@ impl Bucket {
     ///
     /// Fails if a listing fails or a deployment stops responding. Other errors are reported.
     pub(crate) async fn walk(self: Arc<Self>, phase: Phase) -> Result<(), Error> {
+        if self.tally.lock().is_exposed {
+            return Ok(());
+        }
         let mut walk = Walk {
             bucket: Arc::clone(&self),
             phase,

@@ -16,7 +16,7 @@ use crate::context::{Context, Mode, Options, OwnData};
 use crate::history::{Condition, Hold, Seal, source_hold};
 use crate::objects::Bucket;
 use crate::report::{FindingKind, Phase, Reporter};
-use crate::settings::{Settings, Stage, resume_source, suspend_source};
+use crate::settings::{Settings, Stage, blocks_public_access, resume_source, suspend_source};
 use crate::site::SiteInfo;
 use crate::state::{STATE_BUCKET, State, create_bucket, disown_in_other_records};
 
@@ -45,6 +45,7 @@ pub fn run(
         let mut pass = Pass::scan(Arc::new(context), state).await?;
         match pass.context.options.mode {
             Mode::Check => {
+                pass.leave_out_exposed_buckets().await?;
                 pass.settings
                     .withhold_due_rules(&pass.context, &pass.state)
                     .await?;
@@ -168,6 +169,40 @@ impl Pass {
         Ok(())
     }
 
+    /// Keeps the pass from copying into buckets that the target's own settings make more public than
+    /// they are on the source.
+    async fn leave_out_exposed_buckets(&self) -> Result<(), Error> {
+        let context = &*self.context;
+        let options = &context.options;
+        for bucket in &self.buckets {
+            let is_pending = {
+                let tally = bucket.tally.lock();
+                !tally.is_exposed && (tally.writes > 0 || options.moves)
+            };
+            let (name, own) = (&bucket.name, options.own_data);
+            let exposing = self.settings.find_exposing_setting(name, &self.state, own);
+            let Some(kind) = exposing.filter(|_| is_pending) else {
+                continue;
+            };
+            let is_sarsen = context.copier.target_kind == ServerKind::Sarsen;
+            if is_sarsen && blocks_public_access(&context.target).await? {
+                break;
+            }
+            let message = format!(
+                "no objects are copied, because its {} on the target grants public access that the \
+                 source does not. Remove that there, or grant the same on the source, and migrate \
+                 again",
+                kind.row().name
+            );
+            report_bucket(context, FindingKind::Difference, name, message);
+            let mut tally = bucket.tally.lock();
+            tally.is_exposed = true;
+            tally.is_incomplete = true;
+            tally.has_unknown_gaps = true;
+        }
+        Ok(())
+    }
+
     /// Stores what the walks have found, and what the next ones are about to change.
     async fn record_histories(&mut self) -> Result<(), Error> {
         let context = &self.context;
@@ -243,6 +278,7 @@ impl Pass {
         {
             self.read_settings_again(self.bucket_names()).await?;
         }
+        self.leave_out_exposed_buckets().await?;
         for bucket in self.buckets.iter().filter(|bucket| !has_own_data(bucket)) {
             self.state.add_bucket(&bucket.name);
         }
@@ -262,7 +298,8 @@ impl Pass {
                 create_bucket(&context.target, &bucket.name, with_lock).await?;
             }
             // The settings of a deployment that is in use stay in force.
-            if options.own_data != OwnData::Keep && bucket.tally.lock().writes > 0 {
+            let tally = bucket.tally.lock();
+            if options.own_data != OwnData::Keep && tally.writes > 0 && !tally.is_exposed {
                 paused.insert(bucket.name.clone());
             }
         }
@@ -301,6 +338,7 @@ impl Pass {
         {
             // New identities need the current policies of all buckets.
             self.read_settings_again(self.bucket_names()).await?;
+            self.leave_out_exposed_buckets().await?;
             self.settings.apply(context, &mut self.state, stage).await?;
         }
         Arc::clone(bucket).walk(Phase::Copy).await

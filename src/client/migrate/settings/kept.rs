@@ -1,4 +1,4 @@
-//! Narrows the source's public grants where the target keeps a weaker restriction of its own.
+//! Keeps private what the source does, where the target keeps weaker access settings of its own.
 
 use auth::{Policy, Statements};
 use bucket_settings::{SettingKind, deny_all_bucket_policy};
@@ -49,6 +49,41 @@ impl Settings {
         }
     }
 
+    /// Returns the setting that the target keeps, and that gives the public more access to a bucket
+    /// than the source does.
+    pub(crate) fn find_exposing_setting(
+        &self,
+        name: &str,
+        state: &State,
+        own: OwnData,
+    ) -> Option<SettingKind> {
+        let setting = |kind| Setting::Bucket(name.to_owned(), kind);
+        let documents = |kind| {
+            let kept = self.kept_documents(&setting(kind), state, own);
+            kept.unwrap_or([self.source.document(&setting(kind)); 2])
+        };
+        let [wanted, block] = documents(SettingKind::PublicAccessBlock).map(parse_block);
+        let policies = documents(SettingKind::Policy);
+        let [source, target] = policies.map(Statements::of);
+        let is_void = wanted.restrict_public_buckets && is_public(name, policies[0]);
+        let granted = if is_void { source.denials() } else { source };
+        // The operator's replacement of a policy that Sarsen rejects cannot be compared with it.
+        let entry = self.source.0.get(&setting(SettingKind::Policy));
+        let is_substitute = self.has_substitute(&setting(SettingKind::Policy), state, own)
+            && entry.is_some_and(|entry| entry.obstacle.as_deref() != Some(KEPT_OBSTACLE));
+        let excess = target.excess_over(&granted).to_document();
+        if excess.is_some_and(|excess| may_be_public(name, &excess))
+            && !block.restrict_public_buckets
+            && !is_substitute
+        {
+            return Some(SettingKind::Policy);
+        }
+        let acls = documents(SettingKind::Acl);
+        let [wants_acl, has_acl] = acls.map(|acl| parse_acl(acl.as_bytes()) == Ok(true));
+        let is_wanted = wants_acl && !wanted.ignore_public_acls;
+        (has_acl && !block.ignore_public_acls && !is_wanted).then_some(SettingKind::Acl)
+    }
+
     /// Returns the source's and the target's document, unless a pass changes the target's.
     fn kept_documents(&self, setting: &Setting, state: &State, own: OwnData) -> Option<[&str; 2]> {
         let entry = self.source.0.get(setting);
@@ -66,6 +101,13 @@ fn is_public(bucket: &str, policy: &str) -> bool {
     BucketName::parse(bucket).is_ok_and(|bucket| {
         Policy::parse_for_bucket(policy, &bucket).is_ok_and(|policy| policy.is_public())
     })
+}
+
+/// Like [`is_public`], but also true for a policy that only another server can read.
+fn may_be_public(bucket: &str, policy: &str) -> bool {
+    let name = BucketName::parse(bucket).ok();
+    let policy = name.and_then(|name| Policy::parse_for_bucket(policy, &name).ok());
+    policy.is_none_or(|policy| policy.is_public())
 }
 
 /// Returns an entry with only the Deny statements of `policy`.

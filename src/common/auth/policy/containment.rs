@@ -70,6 +70,18 @@ impl Statements {
         both
     }
 
+    /// Returns the Allow statements that may grant something that `other` does not: those that it
+    /// lacks, or all of them if it has further Denies.
+    #[must_use]
+    pub fn excess_over(&self, other: &Self) -> Self {
+        let mut allow = self.allow.clone();
+        if self.denials().is_within(other) {
+            allow.retain(|key, _| !other.allow.contains_key(key));
+        }
+        let deny = BTreeMap::new();
+        Self { allow, deny }
+    }
+
     /// Returns only the Deny statements.
     #[must_use]
     pub fn denials(&self) -> Self {
