@@ -23,7 +23,7 @@ use crate::object::lock::check_new_lock;
 use crate::object::quota::estimate_charge;
 use crate::object::{
     ReadStarter, check_preconditions, check_write_len, foreign, new_metadata, preconditions,
-    store_versioning, with_version,
+    with_version,
 };
 use crate::quota::WriteCharge;
 use crate::replication_status::{initial_status, with_status};
@@ -32,6 +32,7 @@ use crate::request::authorization::{VersionTarget, authorize_copied_tags, author
 use crate::reserved_version;
 use crate::response::{ObjectBytes, S3Response};
 use crate::sse::{self, EncryptingBody, ObjectRef, SseMode};
+use crate::versioning::store_versioning;
 
 const SOURCE_VERSION_ID: HeaderName = HeaderName::from_static("x-amz-copy-source-version-id");
 

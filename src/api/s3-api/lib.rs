@@ -53,6 +53,7 @@ mod revision;
 mod router;
 mod sse;
 mod upload_id;
+mod versioning;
 
 pub use handler::{EventSubscriber, S3Handler, S3HandlerConfig};
 pub use ignored_acls::IgnoredAcls;

@@ -23,8 +23,7 @@ use crate::metadata::{from_stored_checksum, from_stored_kind, to_stored_checksum
 use crate::object::lock::{check_new_lock, check_upload_retention};
 use crate::object::quota::estimate_charge;
 use crate::object::{
-    check_preconditions, check_write_len, foreign, new_metadata, preconditions, store_versioning,
-    with_version,
+    check_preconditions, check_write_len, foreign, new_metadata, preconditions, with_version,
 };
 use crate::quota::WriteCharge;
 use crate::replication_status::{initial_status, with_status};
@@ -34,6 +33,7 @@ use crate::request::{ReauthorizedBody, S3Request};
 use crate::response::S3Response;
 use crate::sse::{self, EncryptingBody, ObjectRef, SseMode, SseTarget};
 use crate::upload_id::parse_position;
+use crate::versioning::store_versioning;
 
 /// Maximum attempts at a completion whose parts or upload change concurrently.
 const COMPLETE_ATTEMPTS_MAX: usize = 3;

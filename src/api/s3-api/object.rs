@@ -27,7 +27,7 @@ use s3_types::{
 };
 use store::{
     DeleteParams, EtagPattern, Extent, InlineFrames, ObjectMetadata, Preconditions, PutParams,
-    StoredVersion, Versioning,
+    StoredVersion,
 };
 use types::{
     BucketName, ByteRange, Etag, ObjectKey, RangeSpec, SequenceNumber, Timestamp, VersionId,
@@ -48,19 +48,10 @@ use crate::request::{ReauthorizedBody, S3Request};
 use crate::response::{ObjectBytes, S3Response};
 use crate::revision;
 use crate::sse::{self, EncryptingBody, ObjectRef, SseMode};
+use crate::versioning::store_versioning;
 
 pub(crate) const VERSION_ID: HeaderName = HeaderName::from_static("x-amz-version-id");
 const DELETE_MARKER: HeaderName = HeaderName::from_static("x-amz-delete-marker");
-
-/// Returns the versioning state that applies to one key of a bucket.
-pub(crate) fn store_versioning(bucket: &cluster_state::Bucket, key: &ObjectKey) -> Versioning {
-    match bucket.versioning {
-        _ if bucket.is_excluded_from_versioning(key.as_str()) => Versioning::Suspended,
-        cluster_state::Versioning::Off => Versioning::Off,
-        cluster_state::Versioning::Enabled => Versioning::Enabled,
-        cluster_state::Versioning::Suspended => Versioning::Suspended,
-    }
-}
 
 /// Returns each ETag in both forms that drives may store: plain and encrypted.
 fn stored_etags(handler: &S3Handler, object_ref: ObjectRef<'_>, etags: &EtagMatch) -> EtagPattern {

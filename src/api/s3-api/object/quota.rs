@@ -10,10 +10,10 @@ use types::{ObjectKey, QuotaCharge, VersionId};
 
 use crate::error::map_store_error;
 use crate::handler::S3Handler;
-use crate::object::store_versioning;
 use crate::quota::{QuotaReservation, WriteCharge};
 use crate::request::S3Request;
 use crate::request::authorization::look_up;
+use crate::versioning::store_versioning;
 
 /// The approximate length of a record without the fields whose length the client chooses.
 const RECORD_BASE_LEN: usize = 320;

@@ -10,6 +10,7 @@ use store::{Error, Store};
 use types::{Timestamp, VersionId};
 
 use crate::error::map_store_error;
+use crate::versioning::store_versioning;
 
 const LINK_CANNOT_REPLACE: &str =
     "A share link cannot replace an object. Upload it under another name.";
@@ -61,10 +62,8 @@ pub(super) async fn forbid_replacing_hidden(
         Op::CompleteMultipartUpload(op) => (&op.bucket, &op.key),
         _ => return Ok(()),
     };
-    let writes_null = |bucket: &&Bucket| {
-        bucket.versioning == Versioning::Suspended
-            || bucket.is_excluded_from_versioning(key.as_str())
-    };
+    let writes_null =
+        |bucket: &&Bucket| matches!(store_versioning(bucket, key), store::Versioning::Suspended);
     let Some(bucket) = state.buckets.get(name.as_str()).filter(writes_null) else {
         return Ok(());
     };
@@ -112,8 +111,7 @@ fn check_versioned(state: &State, op: &Op) -> Result<(), S3Error> {
         .buckets
         .get(name.as_str())
         .ok_or(ErrorCode::NoSuchBucket)?;
-    if bucket.versioning == Versioning::Enabled && !bucket.is_excluded_from_versioning(key.as_str())
-    {
+    if matches!(store_versioning(bucket, key), store::Versioning::Enabled) {
         return Ok(());
     }
     let message = "The request requires versioning, which is not enabled for this key.";
