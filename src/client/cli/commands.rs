@@ -434,7 +434,8 @@ impl Command {
 /// Flags that filter by modification time.
 #[derive(Args, Clone, Copy)]
 pub(crate) struct AgeFilter {
-    /// Only include entries older than AGE, such as 7d or 1h30m, or modified up to a UTC time.
+    /// Only include entries older than AGE, such as 7d or 1h30m, or modified up to a UTC date or
+    /// time.
     #[arg(long, value_name = "AGE", value_parser = AgeLimit::parse)]
     older_than: Option<AgeLimit>,
     /// Only include entries newer than AGE, such as 7d or 1h30m.
@@ -451,10 +452,11 @@ enum AgeLimit {
 
 impl AgeLimit {
     fn parse(text: &str) -> Result<Self, String> {
-        match s3_types::parse_iso8601(text) {
-            Some(time) => Ok(Self::Time(time)),
-            None => parse_duration(text).map(Self::Age),
-        }
+        let time = || parse_time(text).map(Self::Time);
+        let limit = types::parse_duration(text).map(Self::Age).or_else(time);
+        limit.ok_or_else(|| {
+            "expected a duration or date such as 30d, 1h30m or 2027-01-31".to_owned()
+        })
     }
 }
 
@@ -521,9 +523,13 @@ fn parse_rewind(text: &str, now: Timestamp) -> Result<Timestamp, &'static str> {
         let ago = u64::try_from(ago.as_millis()).unwrap_or(u64::MAX);
         return Ok(Timestamp::from_millis(now.as_millis().saturating_sub(ago)));
     }
+    parse_time(text).ok_or("expected a duration or date such as 7d, 1h30m or 2027.01.31T12:00")
+}
+
+/// Parses a date with dashes or dots, and an optional time.
+fn parse_time(text: &str) -> Option<Timestamp> {
     let (day, time) = text.split_at(text.find('T').unwrap_or(text.len()));
-    parse_date(&(day.replace('.', "-") + time))
-        .map_err(|_| "expected a duration or date such as 7d, 1h30m or 2027.01.31T12:00")
+    parse_date(&(day.replace('.', "-") + time)).ok()
 }
 
 /// Parses a duration such as `1d2h3m4s`.

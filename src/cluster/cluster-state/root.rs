@@ -92,7 +92,7 @@ impl State {
     /// Returns the names of root's access keys, including disabled and expired ones.
     pub fn root_access_keys(&self) -> impl Iterator<Item = &str> {
         let keys = self.identities.service_accounts.values();
-        keys.filter(|key| key.owner.is_none())
+        keys.filter(|key| key.owner.is_none() && !self.is_link_orphaned(key))
             .map(|key| key.credential.access_key.as_str())
     }
 

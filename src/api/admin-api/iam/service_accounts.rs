@@ -445,6 +445,7 @@ pub(crate) fn accounts_of_user(user: &str, ctx: &AdminContext) -> Vec<AccessKeyI
         ..key_info(key, ctx)
     };
     keys.filter(|key| !(ctx.is_console && links::is_link(key)))
+        .filter(|key| !ctx.state.is_link_orphaned(key))
         .map(to_info)
         .collect()
 }

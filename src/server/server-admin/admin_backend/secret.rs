@@ -184,6 +184,7 @@ fn list_remaining(state: &State) -> RemainingCredentials {
     let users = state.identities.users.values();
     let local_users = users.filter(|user| user.login.is_none());
     let keys = state.identities.service_accounts.values();
+    let keys = keys.filter(|key| !state.is_link_orphaned(key));
     let keys = keys.map(|key| RemainingAccessKey {
         access_key: key.credential.access_key.clone(),
         owner: key.owner.as_deref().unwrap_or(root).to_owned(),

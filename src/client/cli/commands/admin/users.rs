@@ -17,7 +17,7 @@ use crate::session::Session;
 /// Subcommands of `admin user`.
 #[derive(Subcommand)]
 pub(crate) enum UserCommand {
-    /// Create a user, or change an existing user's secret key.
+    /// Create a user, or change an existing user's secret key, which ends their sessions.
     Add {
         /// Server alias.
         alias: String,
@@ -181,6 +181,9 @@ async fn add(
         status: "enabled".to_owned(),
         only: only_secret.then_some(AddUserScope::SecretKey),
     };
+    // The response is the same for a new and an existing user. Not every caller may look one up.
+    let lookup = AdminRequest::new(&client, Method::GET, "user-info").query("accessKey", name);
+    let exists = !only_secret && lookup.send().await.is_ok();
     let add = AdminRequest::new(&client, Method::PUT, "add-user").query("accessKey", name);
     add.encrypted_json(&document)?.send().await?;
     let mut record = json!({ "accessKey": name, "secretKey": secret });
@@ -188,7 +191,11 @@ async fn add(
         format!("Changed the secret key of `{name}`.")
     } else {
         record["userStatus"] = "enabled".into();
-        format!("Added user `{name}` successfully.")
+        if exists {
+            format!("Updated the existing user `{name}`. A new secret key ends their sessions.")
+        } else {
+            format!("Added user `{name}` successfully.")
+        }
     };
     // The text output shows only a generated secret, which cannot be retrieved later.
     let generated = generated
