@@ -4,6 +4,7 @@ import io
 import os
 import select
 import stat
+import time
 
 import pytest
 from botocore.exceptions import ClientError
@@ -12,6 +13,7 @@ from harness import MIB, PASSWORD, SECRET, USER, Server, assert_equal, read_tree
 from harness.cli import client
 from harness.encryption import connect, new_tls_server, sse_c_params
 from harness.iam import admin, new_user
+from harness.minio import Minio
 from harness.proxy import FaultyProxy
 from harness.replication import Sites, remote_url
 
@@ -273,6 +275,79 @@ def test_removal_by_age_spares_an_object_that_is_replaced_meanwhile(server, flag
     if not flags:
         assert "Removed" in mc(*command, f"{remote}/stale")
     assert_equal(contents(), {"replaced": b"new"})
+
+
+@pytest.mark.parametrize("flags", [["--recursive"], ["--recursive", "--versions"], []])
+def test_removal_by_age_spares_a_rewrite_with_the_same_data(server, flags):
+    mc, remote, contents = bucket_with(server, {"k": b"same"})
+    bucket, written = remote.partition("/")[2], int(time.time())
+    wait_until("the next second", lambda: int(time.time()) > written)
+
+    def rewrite_before_deletion(method):
+        if method == "POST":
+            server.client().put_object(Bucket=bucket, Key="k", Body=b"same")
+
+    with FaultyProxy(server) as proxy:
+        proxy.choose_fault = rewrite_before_deletion
+        mc("alias", "set", "proxy", proxy.endpoint, USER, PASSWORD)
+        mc("rm", "--force", "--older-than", "0s", *flags, f"proxy/{bucket}/{'' if flags else 'k'}")
+    assert_equal(contents(), {"k": b"same"})
+
+
+@pytest.mark.parametrize(("status", "code"), [(403, "AccessDenied"), (501, "NotImplemented"), (400, "MalformedXML")])
+@pytest.mark.parametrize("is_sarsen", [True, False])
+def test_removal_by_age_drops_a_rejected_etag_only_at_other_servers_and_says_so(server, is_sarsen, status, code):
+    mc, remote, contents = bucket_with(server, {"k": b"old"})
+    with FaultyProxy(server) as proxy:
+
+        class RejectingEtags(proxy.RequestHandlerClass):
+            def send_header(self, name, value):
+                if is_sarsen or not name.lower().startswith(("server", "x-sarsen-")):
+                    super().send_header(name, value)
+
+            def do_POST(self):
+                payload = self.rfile.read(int(self.headers["content-length"]))
+                if b"<ETag>" not in payload:
+                    self.rfile = io.BytesIO(payload)
+                    return self.relay()
+                self.send_response(status)
+                self.send_header("x-amz-request-id", "1")
+                self.end_headers()
+                return self.wfile.write(f"<Error><Code>{code}</Code></Error>".encode())
+
+        proxy.RequestHandlerClass = RejectingEtags
+        mc("alias", "set", "proxy", proxy.endpoint, USER, PASSWORD)
+        exit_code, _, stderr = mc.run("rm", "--older-than", "0s", f"proxy/{remote.partition('/')[2]}/k")
+    assert_equal((exit_code, contents()), (1, {"k": b"old"}) if is_sarsen else (0, {}), stderr)
+    assert (code if is_sarsen else "check for changed objects is unavailable") in stderr
+
+
+def test_removal_by_age_warns_that_minio_ignores_its_condition(server):
+    with Minio() as minio:
+        s3, sites = minio.client(), Sites(a=server, minio=minio)
+        s3.create_bucket(Bucket="aged")
+        for key in "ab":
+            s3.put_object(Bucket="aged", Key=key)
+        s3.delete_objects(Bucket="aged", Delete={"Objects": [{"Key": "a", "ETag": '"other"'}]})
+        assert_equal(s3.list_objects_v2(Bucket="aged")["KeyCount"], 1, "MinIO ignores the ETag")
+        code, _, stderr = sites.run("rm", "--recursive", "--force", "--older-than", "0s", "minio/aged")
+        assert_equal((code, stderr.count("is unavailable"), s3.list_objects_v2(Bucket="aged")["KeyCount"]), (0, 1, 0))
+
+
+def test_older_than_takes_a_bare_date(server):
+    mc, remote, contents = bucket_with(server, {"k": b"old"})
+    for date, left in ("2020-01-01", {"k": b"old"}), ("2020.01.01T12:00", {"k": b"old"}), ("2999-01-01", {}):
+        mc("rm", "--recursive", "--force", "--older-than", date, remote)
+        assert_equal(contents(), left)
+    mc.assert_fails("duration or date", "rm", "--older-than", "yesterday", f"{remote}/k")
+
+
+def test_user_add_says_when_it_changes_an_existing_user(server):
+    mc = client(server)
+    add = "admin", "user", "add", "mycluster1", "added-twice"
+    assert "Added user" in mc(*add, SECRET)
+    assert "Updated the existing user" in mc(*add, "another-secret-key")
+    assert "ends their sessions" in mc(*add[:3], "--help")
 
 
 def test_removal_by_age_matches_the_etag_of_every_encryption():

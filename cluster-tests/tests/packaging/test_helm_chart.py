@@ -194,6 +194,11 @@ def test_common_minio_values_reach_the_manifests():
     assert rule["http"]["paths"][0]["backend"]["service"] == {"name": "sarsen", "port": {"number": 80}}
 
 
+def test_service_can_publish_the_unready_pods_of_a_replaced_primary():
+    assert "publishNotReadyAddresses" not in render({})["Service"]["spec"]
+    assert render({"service": {"publishNotReadyAddresses": True}})["Service"]["spec"]["publishNotReadyAddresses"]
+
+
 def test_setup_file_is_empty_by_default():
     assert not any(parse_setup_file(render({})).values())
 

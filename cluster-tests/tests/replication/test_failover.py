@@ -41,7 +41,10 @@ def assert_replaced(server):
         with pytest.raises(ClientError, match=f"AccessDenied.*{REPLACED}"):
             change(Bucket="photos", Key="late")
     assert_equal(write_probe(server)[0], 503)
-    assert_equal(server.raw_request("GET", "/minio/health/ready")[0], 200)
+    probes = "live", "ready?root=true", "ready", "cluster/read"
+    assert_equal([server.raw_request("GET", f"/minio/health/{probe}")[0] for probe in probes], [200, 200, 503, 503])
+    status, _, text = server.raw_request("GET", "/photos/late")
+    assert status == 503 and REPLACED in text.decode(), text
 
 
 def status_line(sites, alias, label):

@@ -323,6 +323,53 @@ def test_migration_withholds_a_public_acl_if_the_target_keeps_a_weaker_restricti
         assert_equal([it.raw_request("GET", f"/{bucket}")[0] for it in (old, new)], [403, 403])
 
 
+@pytest.mark.parametrize("flags", ["", "--presync", "--merge", "--move --accept-only-copy"])
+@pytest.mark.parametrize("kept", ["policy", "acl", "policy without a Deny"])
+def test_migration_copies_nothing_into_a_bucket_that_only_the_target_makes_public(kept, flags):
+    with Server(1) as old, Server(1) as new:
+        migration, bucket, other, s3 = Migration(old, new), old.bucket(), old.bucket(), new.client()
+        for name in bucket, other:
+            old.client().put_object(Bucket=name, Key="secret")
+        s3.create_bucket(Bucket=bucket, ObjectOwnership="ObjectWriter")
+        document = public_policy(bucket)
+        if kept == "acl":
+            s3.put_bucket_acl(Bucket=bucket, ACL="public-read")
+        else:
+            s3.put_bucket_policy(Bucket=bucket, Policy=json.dumps(document))
+        if "Deny" in kept:
+            document["Statement"].append(statement("Deny", "s3:GetObject", f"{bucket}/secret", Principal="*"))
+            old.client().put_bucket_policy(Bucket=bucket, Policy=json.dumps(document))
+        for arguments in ["--check"], flags.split():
+            findings = migration.migrate(*arguments, code=1)[1]
+            assert_found(findings, f"difference: bucket {bucket}", "no objects are copied", kept.split()[0], "Remove")
+        assert_equal([s3.list_objects_v2(Bucket=name)["KeyCount"] for name in (bucket, other)], [0, 1])
+        old.client().head_object(Bucket=bucket, Key="secret")
+        s3.delete_bucket_policy(Bucket=bucket)
+        s3.put_bucket_acl(Bucket=bucket, ACL="private")
+        migration.migrate(*flags.split())
+        assert_equal(
+            [send("GET", f"/{bucket}/secret")[0] for send in (new.signed_request, new.raw_request)], [200, 403]
+        )
+
+
+@pytest.mark.parametrize("reason", ["as public as the source", "bucket's block", "deployment's block"])
+def test_migration_copies_into_a_bucket_whose_own_policy_publishes_nothing_more(reason):
+    with Server(1) as old, Server(1) as new:
+        bucket = public_bucket(old)
+        new.client().create_bucket(Bucket=bucket)
+        document = public_policy(bucket)
+        document["Statement"].append(statement("Allow", "s3:*", bucket, Principal={"AWS": "arn:aws:iam:::user/own"}))
+        new.client().put_bucket_policy(Bucket=bucket, Policy=json.dumps(document))
+        if "block" in reason:
+            old.client().delete_bucket_policy(Bucket=bucket)
+        if reason == "bucket's block":
+            set_block(new, bucket, "RestrictPublicBuckets")
+        elif reason == "deployment's block":
+            admin(new).config_set("limits", {"block_public_access": "on"})
+        Migration(old, new).migrate("--merge")
+        new.client().head_object(Bucket=bucket, Key="k")
+
+
 def test_migration_leaves_an_object_that_is_newer_than_its_settings_to_the_next_pass():
     with Server(1) as old, Server(1) as new, FaultyProxy(new) as proxy:
         migration, bucket, s3 = Migration(old, new), public_bucket(old), old.client()

@@ -3,12 +3,14 @@
 import json
 
 import pytest
+from botocore.exceptions import ClientError
 
 from harness import SECRET, Server, assert_error, wait_until
 from harness.admin_api import admin_request, build_zip
 from harness.cli import ALIAS, client, client_and_bucket
+from harness.gateway import Gateway, succeed, with_console
 from harness.iam import admin, assert_admin_error, create_link, grant, new_policy, new_user, policy, statement, user_arn
-from harness.identity_providers import Provider, trust_ca
+from harness.identity_providers import CLIENT_SECRET, Provider, trust_ca
 from harness.identity_providers import assume as assume_with_token
 from harness.sts import assume
 from harness.website import Site, visit, with_websites
@@ -16,7 +18,7 @@ from harness.website import Site, visit, with_websites
 
 @pytest.fixture(scope="module")
 def server():
-    with with_websites(Server(drives=1)) as running:
+    with with_console(with_websites(Server(drives=1))) as running:
         yield running
 
 
@@ -38,6 +40,20 @@ def test_links_end_with_their_bucket(server):
     assert status(server, bucket, key="k", **folder) == status(server, bucket, "PUT", "new", **upload) == 403
     assert mc.records("share", "link", "list", ALIAS) == []
     assert status(server, bucket, key="k", **create_link(mc, remote)) == 200
+
+
+def test_link_of_a_deleted_bucket_is_not_listed_as_a_credential():
+    with Server(drives=1) as server:
+        (mc, bucket, remote), kept = client_and_bucket(server), server.bucket()
+        ended, valid = (create_link(mc, path)["user"] for path in (remote, f"{ALIAS}/{kept}"))
+        server.client().delete_bucket(Bucket=bucket)
+        listed = mc("admin", "accesskey", "list", ALIAS, "--all")
+        server.kill()
+        server.variables = {"SARSEN_ROOT_PASSWORD": "another-root-password"}
+        server.start()
+        wait_until("the keys are reported", lambda: "access keys remain valid" in server.log.read_text())
+        (warning,) = (line for line in server.log.read_text().splitlines() if "access keys remain valid" in line)
+        assert [(valid in text, ended in text) for text in (listed, warning)] == [(True, False)] * 2
 
 
 @pytest.mark.parametrize("by", ["principal", "username", "exemption"])
@@ -149,9 +165,57 @@ def test_another_issuer_inherits_nothing_under_the_providers_name(server, issuer
     client(server)("idp", "openid", "remove", ALIAS, "staff")
     configure(server, "add", "staff", new)
     assert_error("InvalidAccessKeyId", server.client(**session).list_buckets)
+    assert_error("ServiceUnavailable", assume_with_token, server, new.token())
+    client(server)("idp", "openid", "rebind", "--remove-users", ALIAS, "staff")
     assert status(server, granted, **assume_with_token(server, new.token(policy="writeonly"))) == 403
     assert status(server, bucket, **assume_with_token(server, new.token())) == 200
     client(server)("idp", "openid", "remove", ALIAS, "staff")
+
+
+def oidc_key(server, provider, **claims):
+    gateway = Gateway(server)
+    started = succeed(gateway.post("api/oidc", json={"provider": "", "pageUrl": gateway.url, "returnTo": "#/"}))
+    gateway.get("oauth_callback", params=provider.authorize(started.json()["url"], **claims))
+    key = succeed(gateway.put("api/admin/add-service-account", json={})).json()["credentials"]
+    return {"user": key["accessKey"], "secret": key["secretKey"]}
+
+
+@pytest.mark.parametrize("decision", ["--keep-users", "--remove-users"])
+def test_changed_issuer_suspends_keys_and_grants_until_an_administrator_decides(server, issuers, decision):
+    (old, new), granted, mc = issuers, server.bucket(), client(server)
+
+    def use(provider, command="update"):
+        url = f"config_url={provider.issuer}/.well-known/openid-configuration"
+        mc("idp", "openid", command, ALIAS, url, "client_id=sarsen", f"client_secret={CLIENT_SECRET}")
+
+    def login(provider):
+        return assume_with_token(server, provider.token(policy="writeonly"))
+
+    use(old, "add")
+    try:
+        key = oidc_key(server, old, policy="writeonly")
+        grant(server, granted, {"Principal": {"AWS": user_arn("openid=ann")}})
+        for _ in range(2):
+            use(old)
+            assert [status(server, granted, **caller) for caller in (key, login(old))] == [200, 200]
+            use(new)
+            with pytest.raises(ClientError, match="idp openid rebind"):
+                login(new)
+            assert status(server, granted, **key) == 403
+        mc.assert_fails("--keep-users", "idp", "openid", "rebind", ALIAS)
+        mc.assert_fails("No enabled OIDC provider", "idp", "openid", "rebind", decision, ALIAS, "typo")
+        mc("idp", "openid", "rebind", decision, ALIAS)
+        is_kept = decision == "--keep-users"
+        assert [status(server, granted, **caller) for caller in (key, login(new))] == [200 if is_kept else 403] * 2
+        assert (key["user"] in mc("idp", "openid", "accesskey", "list", ALIAS, "--all")) == is_kept
+        if is_kept:
+            admin(server).delete_service_account(key["user"])
+            server.client().delete_bucket_policy(Bucket=granted)
+        # Without keys or grants, there is nothing to decide.
+        use(old)
+        login(old)
+    finally:
+        mc("idp", "openid", "remove", ALIAS)
 
 
 def test_federated_session_does_not_gain_a_later_policy_of_the_same_name(server, issuers):
