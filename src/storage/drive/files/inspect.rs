@@ -12,6 +12,7 @@ use types::{BucketName, DeploymentId};
 use super::bootstrap_file::is_bootstrap_file;
 use super::fs_util;
 use super::identity::{self, DriveFormat};
+use super::litter::is_litter;
 use crate::AUDIT_QUEUES;
 use crate::format_level::{TooNew, TooOld};
 
@@ -226,10 +227,8 @@ fn examine_unformatted(
         .all(|expected| names.iter().any(|name| name == expected));
     for entry in names {
         let ignorable = match entry.as_str() {
-            "lost+found" | AUDIT_QUEUES | IDENTITY_TEMP => true,
-            // Placeholders for version control, and file manager metadata.
-            ".gitkeep" | ".keep" | ".gitignore" | ".DS_Store" => true,
-            file if is_bootstrap_file(file) => true,
+            AUDIT_QUEUES | IDENTITY_TEMP => true,
+            file if is_litter(file) || is_bootstrap_file(file) => true,
             INDEX => contains_only(root, INDEX, |_, _| false)?,
             SHARDS => contains_only(root, SHARDS, |shards, name| {
                 is_empty_fan_out(shards, name, 2)
@@ -253,7 +252,7 @@ fn examine_unformatted(
     Ok(PathState::Empty { mounted })
 }
 
-/// Returns whether `name` is a directory whose entries all satisfy `allowed`.
+/// Returns whether `name` is a directory whose entries are all litter or satisfy `allowed`.
 fn contains_only(
     parent: impl AsFd,
     name: &str,
@@ -265,7 +264,7 @@ fn contains_only(
     };
     Ok(fs_util::list_names(&directory)?
         .iter()
-        .all(|entry| allowed(&directory, entry)))
+        .all(|entry| is_litter(entry) || allowed(&directory, entry)))
 }
 
 /// Returns whether `name` is an empty fan-out directory.

@@ -15,6 +15,7 @@ mod gather;
 mod header;
 mod identity;
 mod inspect;
+mod litter;
 mod markers;
 mod metadata_dir;
 #[cfg(test)]
@@ -42,6 +43,7 @@ pub use bootstrap_file::BootstrapFile;
 pub use format::{FormatError, format, unformat};
 pub use identity::DriveFormat;
 pub use inspect::{PathState, inspect, inspect_unused, precreated_buckets};
+pub use litter::is_litter;
 pub(crate) use markers::{decode_file_ids, encode_file_ids};
 pub use metadata_dir::{MetadataDir, MetadataLink, MetadataState, inspect_metadata, is_mount};
 pub(crate) use open_files::{OpenFileCache, ShardFileId};
