@@ -12,8 +12,8 @@ const FUSE: &str = "a FUSE file system may be remote or ignore fsync, and then l
      writes; use a local disk with XFS or ext4";
 const OVERLAY: &str = "an overlay file system, such as a container's writable layer, is deleted \
      with its container; mount a volume";
-const COPY_ON_WRITE: &str = "ZFS and Btrfs cannot reserve space, so deletes and restarts can fail \
-     once the disk is full; keep free space, or use XFS or ext4";
+const COPY_ON_WRITE: &str = "ZFS and Btrfs need free space to overwrite a block, so deletes and \
+     restarts can fail once other files fill the disk; keep free space, or use XFS or ext4";
 
 /// Which unsupported file systems are allowed for testing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -58,7 +58,7 @@ pub enum Error {
 /// Only formatting probes the file system, so a drive that was copied to another one fails later.
 fn explain_io_error(kind: std::io::ErrorKind) -> &'static str {
     match kind {
-        std::io::ErrorKind::Unsupported => "; the file system must support fallocate and fsync",
+        std::io::ErrorKind::Unsupported => "; the file system must support fsync",
         _ => "",
     }
 }

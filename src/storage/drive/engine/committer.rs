@@ -487,7 +487,7 @@ impl Committer {
             .advance_past(self.shared.predecessor_position.load(Ordering::Acquire));
         let buffer = &mut self.pending.buffer;
         self.log
-            .append(buffer, &peers)
+            .append(buffer, &peers, &self.shared.reserve)
             .map_err(|error| from_io(&error))?;
         // If the drive's path now leads to another directory, a restart would not find this write.
         self.shared.check_attached()?;

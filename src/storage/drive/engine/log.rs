@@ -9,8 +9,11 @@ use types::DriveId;
 
 use super::batch::{self, HEADER_LEN, MAX_PEERS};
 use super::parity::parity_of;
+use super::reserve::SpaceReserve;
 use super::segment::{FIRST_BATCH_OFFSET, OpenSegment, Segments, TARGET_SPARES, WritePurpose};
+use crate::api::Error;
 use crate::failpoint::Failpoints;
+use crate::os_error::from_io;
 
 /// A location in the log, and the batch that is expected there.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -127,6 +130,7 @@ impl LogWriter {
         &mut self,
         buffer: &mut Vec<u8>,
         peers: &[u64; MAX_PEERS],
+        reserve: &SpaceReserve,
     ) -> io::Result<()> {
         let crc = batch::finalize(
             buffer,
@@ -145,9 +149,13 @@ impl LogWriter {
             return Err(io::Error::other("batch exceeds its reserved space"));
         }
         self.failpoints.hit("commit.before-write");
-        self.active
-            .file
-            .write_all_at(buffer, u64::from(self.end.offset))?;
+        let offset = u64::from(self.end.offset);
+        let write = || self.active.file.write_all_at(buffer, offset);
+        match write() {
+            // On ZFS and Btrfs, overwriting a block needs free space. A failed sync is never retried.
+            Err(error) if from_io(&error) == Error::Full && reserve.release() => write()?,
+            written => written?,
+        }
         self.failpoints.hit("commit.before-sync");
         self.active.file.sync_data()?;
         if !self.active.is_linked()? {

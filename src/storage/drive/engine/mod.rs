@@ -41,6 +41,7 @@ mod options;
 mod orphans;
 mod parity;
 mod pins;
+mod preallocate;
 mod prefetch;
 #[cfg(test)]
 mod prefetch_tests;

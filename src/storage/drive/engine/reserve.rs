@@ -7,18 +7,18 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
-use rustix::fs::{FallocateFlags, fallocate};
 
+use super::preallocate::{Filler, allocated_len, preallocate};
 use crate::api::Error;
 
 /// The file's name in the index directory.
 const FILE_NAME: &str = "reserve";
 
-/// A preallocated file that is deleted when writing a run or manifest runs out of space. It is no
+/// A preallocated file that is deleted when a run, manifest or log batch does not fit. It is no
 /// larger than the free space that a full drive needs before it accepts data again.
 pub(super) struct SpaceReserve {
     path: PathBuf,
-    /// The file's length in bytes, or 0 if it does not exist.
+    /// The bytes that the file occupies, or 0 if it does not exist.
     len: AtomicU64,
     /// Held while the file is being changed.
     resizing: Mutex<()>,
@@ -28,7 +28,7 @@ impl SpaceReserve {
     /// Opens the reserve in `index`.
     pub(super) fn open(index: &Path) -> Self {
         let path = index.join(FILE_NAME);
-        let len = fs::metadata(&path).map_or(0, |file| file.len());
+        let len = fs::metadata(&path).map_or(0, |file| allocated_len(&file));
         Self {
             path,
             len: AtomicU64::new(len),
@@ -47,8 +47,7 @@ impl SpaceReserve {
         let mut options = OpenOptions::new();
         let file = options.write(true).create(true).truncate(false).mode(0o600);
         let file = file.open(&self.path)?;
-        let result = fallocate(&file, FallocateFlags::empty(), 0, len)
-            .map_err(io::Error::from)
+        let result = preallocate(&file, len, Filler::Random)
             .and_then(|()| file.set_len(len))
             .and_then(|()| file.sync_all());
         match result {
@@ -70,7 +69,8 @@ impl SpaceReserve {
         }
     }
 
-    fn release(&self) -> bool {
+    /// Deletes the file. Returns whether that freed space.
+    pub(super) fn release(&self) -> bool {
         let _resizing = self.resizing.lock();
         let allocated = self.len.swap(0, Ordering::Relaxed) > 0;
         let truncate = |path| OpenOptions::new().write(true).open(path)?.set_len(0);

@@ -12,13 +12,14 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use parking_lot::{Mutex, RwLock};
-use rustix::fs::{AtFlags, FallocateFlags, Mode, OFlags, SeekFrom, StatxFlags};
+use rustix::fs::{AtFlags, Mode, OFlags, SeekFrom, StatxFlags};
 use rustix::io::Errno;
 use types::DriveId;
 
 use super::batch::ALIGN;
 use super::bytes::FieldReader;
 use super::options::Limits;
+use super::preallocate::{Filler, preallocate};
 use super::replay::SegmentReader;
 use super::sizing::Sizing;
 use crate::files::OpenFileCache;
@@ -741,7 +742,7 @@ impl Segments {
         install: impl FnOnce(File, &str) -> io::Result<()>,
     ) -> io::Result<()> {
         let disk = rustix::fs::fstatvfs(&self.directory)?;
-        // A failing `fallocate` can briefly take all free space, and make a concurrent run write
+        // A failing allocation can briefly take all free space, and make a concurrent run write
         // fail.
         if disk.f_bavail.saturating_mul(disk.f_frsize) < len + keep_free {
             return Err(Errno::NOSPC.into());
@@ -750,9 +751,8 @@ impl Segments {
             OFlags::RDWR | OFlags::CREATE | OFlags::TRUNC | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         let name = "new";
         let file = rustix::fs::openat(&self.directory, name, flags, Mode::from_raw_mode(0o600))?;
-        let result = rustix::fs::fallocate(&file, FallocateFlags::empty(), 0, len)
-            .map_err(io::Error::from)
-            .and_then(|()| install(file.into(), name));
+        let file = File::from(file);
+        let result = preallocate(&file, len, Filler::Zeros).and_then(|()| install(file, name));
         if result.is_err() {
             // If this fails, the next startup removes the file.
             let _ = rustix::fs::unlinkat(&self.directory, name, AtFlags::empty());
@@ -760,8 +760,8 @@ impl Segments {
         result
     }
 
-    /// Writes one step of zeros to the next spare. Returns `false` if it has no holes or is not
-    /// needed soon.
+    /// Writes one step of zeros to the next spare. Returns `false` if it has no holes that can be
+    /// filled, or is not needed soon.
     ///
     /// Preallocated space consists of unwritten extents, and syncing a batch there also has to
     /// write file system metadata.
@@ -808,7 +808,8 @@ impl Segments {
         if end == segment.len || end % ZERO_FILL_SYNC_INTERVAL < step as u64 {
             buffered.sync_data()?;
         }
-        Ok(true)
+        // A file system that compresses turns the zeros back into a hole.
+        Ok(segment.with_hole().is_none_or(|(_, next)| next > hole))
     }
 
     /// Returns whether the active segment is filling up, and not with long batches.

@@ -2,7 +2,7 @@
 
 use std::os::fd::OwnedFd;
 
-use rustix::fs::{AtFlags, FallocateFlags, OFlags};
+use rustix::fs::{AtFlags, OFlags};
 use rustix::io::Errno;
 
 use super::fs_util;
@@ -52,13 +52,6 @@ fn run_checks(tmp: &OwnedFd) -> Result<Option<&'static str>, Errno> {
         || !fs_util::list_names(tmp)?.contains(&long)
     {
         return Ok(Some("the file system does not support 64-byte file names"));
-    }
-    let segment = fs_util::create_file(tmp, &name("segment"), OFlags::empty())?;
-    let allocated = rustix::fs::fallocate(&segment, FallocateFlags::empty(), 0, 1);
-    if let Err(Errno::OPNOTSUPP | Errno::NOSYS) = allocated {
-        return Ok(Some(
-            "the file system does not support fallocate; use XFS or ext4",
-        ));
     }
     Ok(None)
 }
