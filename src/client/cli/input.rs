@@ -17,7 +17,7 @@ const PIPE_TIMEOUT: Duration = Duration::from_secs(3);
 pub(crate) fn read_secret(prompt: &str) -> Result<String, Error> {
     if !stdin().is_terminal() {
         let line = stdin().lines().next().transpose().map_err(Error::Input)?;
-        return support::decode_text(line.unwrap_or_default().into()).map_err(Error::Input);
+        return support::decode_text(line.unwrap_or_default().as_bytes()).map_err(Error::Input);
     }
     let terminal = Term::stderr();
     terminal.write_str(prompt)?;

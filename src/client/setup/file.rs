@@ -76,14 +76,14 @@ impl Setup {
     pub fn load(path: &Path, variable: &dyn Fn(&str) -> Option<String>) -> Result<Self, Error> {
         let directory = path.parent().unwrap_or(path);
         let resolver = Resolver {
-            file: &|name| read_file(&directory.join(name)),
+            file: &|name| support::decode_text(&read_file(&directory.join(name))?),
             variable,
             secrets: Vec::new(),
         };
         let path_text = path.display();
         let document = read_file(path)
             .map_err(|error| error.to_string())
-            .and_then(|text| parse_yaml(&text))
+            .and_then(|bytes| parse_yaml(&support::decode_commented(&bytes)))
             .map_err(|problem| {
                 Error::Invalid(format!(
                     "{path_text}: {problem}; nothing in it is applied, not even its revocations"
@@ -123,7 +123,7 @@ impl Setup {
     }
 }
 
-fn read_file(path: &Path) -> io::Result<String> {
+fn read_file(path: &Path) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     File::open(path)?
         .take(FILE_LEN_MAX + 1)
@@ -131,7 +131,7 @@ fn read_file(path: &Path) -> io::Result<String> {
     if bytes.len() as u64 > FILE_LEN_MAX {
         return Err(io::ErrorKind::FileTooLarge.into());
     }
-    support::decode_text(bytes)
+    Ok(bytes)
 }
 
 /// Reads the values of `{file: PATH}` and `{env: NAME}`.
@@ -313,7 +313,7 @@ fn parse_bucket(entry: &mut Field<'_>) -> Result<(String, BucketSpec), String> {
 }
 
 fn parse_anonymous(field: &Field<'_>, bucket: &BucketName) -> Result<Value, String> {
-    let (read, write) = match field.value.as_str() {
+    let (read, write) = match field.value.as_str().map(str::to_ascii_lowercase).as_deref() {
         Some("none") => return Ok(Value::Null),
         Some("download") => (true, false),
         Some("upload") => (false, true),

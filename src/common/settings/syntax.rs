@@ -218,7 +218,7 @@ pub(crate) const fn scrub_interval() -> Syntax<Duration> {
 /// A time to wait before an action. `off`, which disables the action, yields `None`.
 pub(crate) const fn delay() -> Syntax<Option<Duration>> {
     Syntax::new("duration", |text| match text {
-        "off" => Some(None),
+        _ if text.eq_ignore_ascii_case("off") => Some(None),
         _ => parse_duration(text)
             .filter(|delay| !delay.is_zero())
             .map(Some),
@@ -228,7 +228,7 @@ pub(crate) const fn delay() -> Syntax<Option<Duration>> {
 
 pub(crate) const fn retention() -> Syntax<Option<RetentionPeriod>> {
     Syntax::new("string", |text| match text {
-        "off" => Some(None),
+        _ if text.eq_ignore_ascii_case("off") => Some(None),
         _ => RetentionPeriod::parse(text).map(Some),
     })
     .expecting("off, or a period such as 90d or 7y")

@@ -10,4 +10,6 @@ pub use atomic_file::{AtomicFile, sync_parent, write_atomic};
 pub use backoff::Backoff;
 pub use log_limit::LogLimiter;
 pub use rate_limit::{RateLimiter, TokenBucket};
-pub use text_file::{decode_text, read_pem_file, read_text, read_text_file};
+pub use text_file::{
+    check_decoded, decode_commented, decode_text, read_pem_file, read_text, read_text_file,
+};

@@ -2,6 +2,7 @@
 //!
 //! Editors and shells on Windows start a file with a byte order mark, and some write UTF-16.
 
+use std::borrow::Cow;
 use std::fs;
 use std::io::{self, Read};
 use std::path::Path;
@@ -10,18 +11,45 @@ use encoding_rs::UTF_8;
 
 const BYTE_ORDER_MARK: char = '\u{feff}';
 
+/// Returns the text, in which U+FFFD replaces invalid bytes, and whether there were any.
+fn decode(bytes: &[u8]) -> (Cow<'_, str>, bool) {
+    let (text, _, is_malformed) = UTF_8.decode(bytes);
+    (text, is_malformed)
+}
+
+fn invalid_encoding() -> io::Error {
+    let message = "the text is not valid UTF-8; save it in that encoding";
+    io::Error::new(io::ErrorKind::InvalidData, message)
+}
+
 /// Decodes UTF-8, or UTF-16 that starts with a byte order mark. The mark is removed.
 ///
 /// # Errors
 ///
 /// [`io::ErrorKind::InvalidData`] if `bytes` are in another encoding.
-pub fn decode_text(bytes: Vec<u8>) -> io::Result<String> {
-    let (text, _, is_malformed) = UTF_8.decode(&bytes);
-    if is_malformed {
-        let message = "the text is not valid UTF-8; save it in that encoding";
-        return Err(io::Error::new(io::ErrorKind::InvalidData, message));
+pub fn decode_text(bytes: &[u8]) -> io::Result<String> {
+    match decode(bytes) {
+        (text, false) => Ok(text.into_owned()),
+        (_, true) => Err(invalid_encoding()),
     }
-    Ok(text.into_owned())
+}
+
+/// Like [`decode_text`], for a format whose comments may be in any encoding. The caller must pass
+/// the parsed values to [`check_decoded`].
+pub fn decode_commented(bytes: &[u8]) -> String {
+    decode(bytes).0.into_owned()
+}
+
+/// Checks a value from the text that [`decode_commented`] returned.
+///
+/// # Errors
+///
+/// [`io::ErrorKind::InvalidData`] if the value was in another encoding.
+pub fn check_decoded(value: &str) -> io::Result<()> {
+    if value.contains(char::REPLACEMENT_CHARACTER) {
+        return Err(invalid_encoding());
+    }
+    Ok(())
 }
 
 /// Reads `reader` to its end, and decodes it with [`decode_text`].
@@ -32,7 +60,7 @@ pub fn decode_text(bytes: Vec<u8>) -> io::Result<String> {
 pub fn read_text(mut reader: impl Read) -> io::Result<String> {
     let mut bytes = Vec::new();
     reader.read_to_end(&mut bytes)?;
-    decode_text(bytes)
+    decode_text(&bytes)
 }
 
 /// Reads a file, and decodes it with [`decode_text`].
@@ -41,7 +69,7 @@ pub fn read_text(mut reader: impl Read) -> io::Result<String> {
 ///
 /// Fails if reading or decoding does.
 pub fn read_text_file(path: impl AsRef<Path>) -> io::Result<String> {
-    decode_text(fs::read(path)?)
+    decode_text(&fs::read(path)?)
 }
 
 /// Reads a PEM file, and puts the start of each block on a line of its own.
@@ -54,8 +82,7 @@ pub fn read_text_file(path: impl AsRef<Path>) -> io::Result<String> {
 ///
 /// Fails if the file cannot be read.
 pub fn read_pem_file(path: impl AsRef<Path>) -> io::Result<Vec<u8>> {
-    let bytes = fs::read(path)?;
-    let text = UTF_8.decode(&bytes).0.replace(BYTE_ORDER_MARK, "\n");
+    let text = decode_commented(&fs::read(path)?).replace(BYTE_ORDER_MARK, "\n");
     let lines = text.lines().flat_map(|line| {
         let end_len = line.strip_prefix("-----END ").and_then(|label| {
             Some(line.len() - label.len() + label.find("-----")? + "-----".len())
@@ -80,14 +107,14 @@ mod tests {
             marked.encode_utf16().flat_map(u16::to_le_bytes).collect(),
             marked.encode_utf16().flat_map(u16::to_be_bytes).collect(),
         ] {
-            assert_eq!(decode_text(bytes).unwrap(), "pässword\r\n");
+            assert_eq!(decode_text(&bytes).unwrap(), "pässword\r\n");
         }
     }
 
     #[test]
     fn other_encodings_are_rejected() {
         for bytes in [&b"p\xe4ssword"[..], b"\xff\xfep", b"\xff\xfe\x00\xd8"] {
-            let error = decode_text(bytes.to_vec()).unwrap_err();
+            let error = decode_text(bytes).unwrap_err();
             assert_eq!(error.kind(), io::ErrorKind::InvalidData);
         }
     }

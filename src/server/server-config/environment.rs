@@ -39,19 +39,23 @@ impl Environment for BTreeMap<String, String> {
 
 /// Parses `KEY=VALUE` lines in the style of shells and systemd.
 ///
-/// Supports `#` comments, an optional `export`, and one pair of quotes with an optional comment
-/// after it. The error is the number of the invalid line.
+/// Supports `#` and `;` comments, an optional `export`, spaces around `=`, and one pair of quotes
+/// with an optional comment after it. The error is the number of the invalid line.
 pub(crate) fn parse_file(text: &str) -> Result<BTreeMap<String, String>, usize> {
     let mut variables = BTreeMap::new();
     for (number, line) in (1..).zip(text.lines()) {
         let line = line.trim();
-        if line.is_empty() || line.starts_with('#') {
+        if line.is_empty() || line.starts_with(['#', ';']) {
             continue;
         }
-        let line = line.strip_prefix("export ").unwrap_or(line).trim_start();
         let (name, value) = line.split_once('=').ok_or(number)?;
-        let legal = |byte: u8| byte.is_ascii_alphanumeric() || byte == b'_';
-        if name.is_empty() || !name.bytes().all(legal) {
+        let name = match Vec::from_iter(name.split_whitespace())[..] {
+            [name] | ["export", name] => name,
+            _ => return Err(number),
+        };
+        // Other programs that share the file may have dots and dashes in their names.
+        let legal = |byte: u8| byte.is_ascii_alphanumeric() || b"_.-".contains(&byte);
+        if !name.bytes().all(legal) {
             return Err(number);
         }
         variables.insert(name.to_owned(), unquote(value.trim()).to_owned());
@@ -87,8 +91,7 @@ mod tests {
     #[test]
     fn parses_shell_style_files() {
         let text = "# comment\n\nA=1\nexport B=\"two words\"\r\nC='a=b'\n  D = \nE=\"\n";
-        assert_eq!(parse_file(text), Err(6), "a name must not contain spaces");
-        let variables = parse_file(&text.replace("D = ", "D=")).unwrap();
+        let variables = parse_file(text).unwrap();
         let expected = [
             ("A", "1"),
             ("B", "two words"),

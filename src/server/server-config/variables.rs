@@ -99,10 +99,19 @@ impl Variables {
             ..Self::default()
         };
         if let Some(file) = vars.value(&general::CONFIG_ENV_FILE)
-            && let Some(text) = vars.read_file(&file)?
+            && let Some(bytes) = vars.read_file(&file, |path| std::fs::read(path))?
         {
             let bad = |line| file.error(format!("line {line} is not NAME=VALUE"));
-            Arc::make_mut(&mut vars.values).extend(parse_file(&text).map_err(bad)?);
+            for (name, value) in parse_file(&support::decode_commented(&bytes)).map_err(bad)? {
+                match support::check_decoded(&value) {
+                    Ok(()) => drop(Arc::make_mut(&mut vars.values).insert(name, value)),
+                    Err(error) if PREFIXES.iter().any(|prefix| name.starts_with(prefix)) => {
+                        return Err(file.error(format!("{name}: {error}")));
+                    }
+                    // The variable of another program counts as unset, as in the environment.
+                    Err(_) => {}
+                }
+            }
         }
         Ok(vars)
     }
@@ -228,7 +237,7 @@ impl Variables {
         part: impl Fn(&str) -> &str,
     ) -> Result<Option<Variable>, Error> {
         if let Some(mut setting) = self.file(key)
-            && let Some(text) = self.read_file(&setting)?
+            && let Some(text) = self.read_file(&setting, |path| support::read_text_file(path))?
         {
             let part = part(&text).trim();
             if part.is_empty() {
@@ -244,7 +253,11 @@ impl Variables {
     ///
     /// A bare name without a file is not an error, because container images preset the names of
     /// optional secrets.
-    fn read_file(&self, setting: &Variable) -> Result<Option<String>, Error> {
+    fn read_file<T>(
+        &self,
+        setting: &Variable,
+        read: impl Fn(&Path) -> std::io::Result<T>,
+    ) -> Result<Option<T>, Error> {
         let path = Path::new(&setting.value);
         let bare = !setting.value.contains('/');
         let path = if bare && !path.exists() {
@@ -252,8 +265,8 @@ impl Variables {
         } else {
             path.to_owned()
         };
-        match support::read_text_file(&path) {
-            Ok(text) => Ok(Some(text)),
+        match read(&path) {
+            Ok(contents) => Ok(Some(contents)),
             Err(error) if bare && error.kind() == std::io::ErrorKind::NotFound => Ok(None),
             Err(error) => Err(setting.error(format!("cannot read {}: {error}", path.display()))),
         }

@@ -29,6 +29,7 @@ enum AnonymousCommand {
     /// Set the anonymous permission of a bucket or folder, replacing the previous one.
     Set {
         /// Permission to grant.
+        #[arg(ignore_case = true)]
         permission: Permission,
         /// ALIAS/BUCKET, or ALIAS/BUCKET/FOLDER.
         path: String,

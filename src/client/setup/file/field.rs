@@ -18,7 +18,9 @@ pub(super) fn parse_yaml(text: &str) -> Result<Value, String> {
             message
         }
     })?;
-    serde_json::to_value(yaml).map_err(|_| "a key is not a string".to_owned())
+    let document = serde_json::to_value(yaml).map_err(|_| "a key is not a string".to_owned())?;
+    support::check_decoded(&document.to_string()).map_err(|error| error.to_string())?;
+    Ok(document)
 }
 
 /// A value and its location, such as `users[2].secretKey`.
@@ -93,7 +95,7 @@ impl<'a> Field<'a> {
     }
 
     pub(super) fn boolean(&self) -> Result<bool, String> {
-        let value = self.value.as_bool();
+        let value = self.text().ok().and_then(|text| types::parse_bool(&text));
         value.ok_or_else(|| self.error("expected true or false"))
     }
 
