@@ -49,3 +49,4 @@ mod upload;
 pub use help::examples::find_example_errors;
 pub use help::extend_server_help;
 pub use run::{is_client_command, run};
+pub use syntax::normalize_flags;

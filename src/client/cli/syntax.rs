@@ -76,9 +76,9 @@ impl<'a> Position<'a> {
     }
 }
 
-/// Rewrites the spellings that `mc` accepts: one or two dashes for any flag, `--switch=BOOL`, and
+/// Rewrites the spellings that `mc` and `minio` accept: one or two dashes for any flag, `--switch=BOOL`, and
 /// `-v` for the version. `arguments` starts with the program name.
-pub(crate) fn normalize_flags(root: &Command, arguments: &[OsString]) -> Vec<OsString> {
+pub fn normalize_flags(root: &Command, arguments: &[OsString]) -> Vec<OsString> {
     let end = arguments.iter().position(|word| word == "--");
     let (head, tail) = arguments.split_at(end.unwrap_or(arguments.len()));
     let mut position = Position::after(root, &[]);
@@ -93,7 +93,7 @@ pub(crate) fn normalize_flags(root: &Command, arguments: &[OsString]) -> Vec<OsS
             .filter(|_| position.option.is_none());
         position.advance(word);
         let Some((option, long)) = option.zip(option.and_then(Arg::get_long)) else {
-            let is_version = word == "-v" && arguments.len() == 2;
+            let is_version = matches!(word, "-v" | "-version") && arguments.len() == 2;
             normalized.push(if is_version {
                 "--version".into()
             } else {

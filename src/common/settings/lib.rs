@@ -31,6 +31,6 @@ pub use choices::{
     UpdateMethod,
 };
 pub use declare::{Group, Key, REDACTED, Scope, Setting, may_hold_credentials};
-pub use names::{Support, classify, groups, subsystems, suggest_name};
+pub use names::{Support, classify, groups, is_of_security_subsystem, subsystems, suggest_name};
 pub use stored::{ConfigError, DEFAULT_TARGET, Section, Settings, format_line};
 pub use syntax::{SESSION_DURATION_RANGE, parse_http_url, parse_names};

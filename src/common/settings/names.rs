@@ -22,6 +22,20 @@ pub enum Support {
     Unknown,
 }
 
+/// The prefixes of the variables with which MinIO, and Sarsen's key servers, configure auditing,
+/// authentication, authorization and encryption.
+const SECURITY_SUBSYSTEMS: &str = "AUDIT_KAFKA_ AUDIT_LOGGER_HTTP_ AUDIT_WEBHOOK_ ETCD_CLIENT_CERT \
+    ETCD_COREDNS_PATH ETCD_ENDPOINTS ETCD_PATH_PREFIX IAM_OPA_ IDENTITY_LDAP_ IDENTITY_OPENID_ \
+    IDENTITY_PLUGIN_ IDENTITY_TLS_ KMS_API_KEY KMS_AWS_ KMS_AZURE_ KMS_ENCLAVE KMS_GCP_ KMS_KES_ \
+    KMS_MASTER_KEY KMS_SERVER KMS_SSE_KEY KMS_VAULT_ POLICY_OPA_ POLICY_PLUGIN_ WORM";
+
+/// Returns whether a [`Support::Rejected`] name, without its prefix, belongs to a subsystem. Other
+/// such names only resemble those of one, as an application's `AUDIT_BUCKET` does.
+pub fn is_of_security_subsystem(name: &str) -> bool {
+    let mut prefixes = SECURITY_SUBSYSTEMS.split_whitespace();
+    prefixes.any(|prefix| name.starts_with(prefix))
+}
+
 /// Returns all groups of the table.
 pub fn groups() -> impl Iterator<Item = &'static Group> {
     GROUPS.iter().chain([&LOGGER_WEBHOOK])
@@ -145,7 +159,8 @@ mod tests {
             ("AUDIT_KAFKA_BROKERS", "", Ignored),
             ("API_ROOT_ACCESS", "off", Supported),
             ("API_ROOT_ACESS", "off", Rejected),
-            ("CONFIG", "/etc/minio.yaml", Rejected),
+            ("CONFIG", "/etc/minio.yaml", Supported),
+            ("IAM_OPA_URL", "http://opa", Rejected),
             ("API_LIST_QUORUM", "strict", Warned),
             ("NOTIFY_WEBHOOK_ENABLE_X", "on", Supported),
             ("NOTIFY_NSQ_ENABLE_X", "on", Warned),

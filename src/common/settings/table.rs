@@ -39,6 +39,8 @@ table! {
         ARGS: String = text();
         /// Synonym of `SARSEN_VOLUMES`, with lower precedence.
         ENDPOINTS: String = text();
+        /// Same as `--config`.
+        CONFIG: PathBuf = path();
         /// File of `NAME=VALUE` lines. Each overrides the environment variable of the same name.
         CONFIG_ENV_FILE: PathBuf = path();
         /// [Setup file](../deploy/setup-file.md) to apply at startup and when it changes.
@@ -786,8 +788,8 @@ pub const UNSUPPORTED: [(Support, &[&str]); 3] = [
         &[
             "API_ROOT_*",
             "AUDIT_*",
-            "CONFIG",
             "ETCD_*",
+            "IAM_OPA_*",
             "IDENTITY_*",
             "KMS_*",
             "POLICY_*",

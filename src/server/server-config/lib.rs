@@ -229,7 +229,7 @@ fn build_config(flags: &Flags, vars: &Variables) -> Result<Config, Error> {
         root: credential::root(vars, dev, &mut warnings)?,
         fs_policy,
         region: region(vars)?,
-        domains: domains(vars)?,
+        domains: domains(vars, &mut warnings)?,
         cors_origins: CorsOrigins::read(vars, &mut warnings),
         limits: limits(flags, vars)?,
         output: output(flags, vars)?,
@@ -300,19 +300,28 @@ fn address(flags: &Flags, vars: &Variables) -> Result<Address, Error> {
     address.parse_with(Address::parse, "HOST:PORT or :PORT")
 }
 
-fn domains(vars: &Variables) -> Result<Vec<String>, Error> {
+/// Reads the domains. An entry such as a URL matches no request on MinIO. Using its host would turn
+/// the subdomains into buckets, so it is ignored.
+fn domains(vars: &Variables, warnings: &mut Vec<String>) -> Result<Vec<String>, Error> {
     let Some(setting) = vars.value(&s3::DOMAIN) else {
         return Ok(Vec::new());
     };
-    let domain = |text: &str| {
-        let text = text.trim().to_ascii_lowercase();
+    let has_labels = |text: &str| (!text.contains("..")).then_some(());
+    setting.parse_with(has_labels, "a list of domain names")?;
+    let mut domains = Vec::new();
+    for entry in setting.value.split(',').map(str::trim) {
+        let text = entry.to_ascii_lowercase();
         let host = Address::parse(&text).map_or(text, |address| address.host);
-        is_host(&host).then_some(host)
-    };
-    setting.parse_with(
-        |text| text.split(',').map(domain).collect(),
-        "a list of domain names",
-    )
+        if is_host(&host) {
+            domains.push(host);
+        } else {
+            warnings.push(format!(
+                "{}: {entry:?} is ignored: not a domain name such as s3.example.org",
+                setting.name
+            ));
+        }
+    }
+    Ok(domains)
 }
 
 fn limits(flags: &Flags, vars: &Variables) -> Result<Limits, Error> {
@@ -383,7 +392,7 @@ fn check_storage_class_optimize(
     mut warnings: Vec<String>,
 ) -> Result<Vec<String>, Error> {
     if let Some(setting) = vars.value(&storage_class::OPTIMIZE) {
-        match setting.value.as_str() {
+        match setting.value.to_ascii_lowercase().as_str() {
             "availability" => {}
             "capacity" => {
                 warnings.push(format!("{} is ignored: not implemented yet", setting.name))

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use settings::table::general;
-use settings::{Group, Key, Setting, Support, classify, suggest_name};
+use settings::{Group, Key, Setting, Support, classify, is_of_security_subsystem, suggest_name};
 
 use crate::environment::{Environment, parse_file};
 use crate::error::Error;
@@ -311,12 +311,17 @@ impl Variables {
         Ok(warnings)
     }
 
-    /// Fails on a variable that is unsafe to ignore. Returns a warning instead if it is another
-    /// spelling of one that is also set: MinIO deployments often have both `CA_PATH` and `CAPATH`.
+    /// Fails on a variable that is unsafe to ignore. Returns a warning instead if MinIO ignores it
+    /// too, or if it is another spelling of one that is also set: MinIO deployments often have both
+    /// `CA_PATH` and `CAPATH`.
     fn check_rejected(&self, prefix: &str, rest: &str) -> Result<String, Error> {
         let name = format!("{prefix}{rest}");
-        let known =
-            suggest_name(rest).filter(|known| known.replace('_', "") == rest.replace('_', ""));
+        let similar = suggest_name(rest);
+        // Applications that share an environment file use this prefix for their own settings.
+        if prefix == "MINIO_" && similar.is_none() && !is_of_security_subsystem(rest) {
+            return Ok(format!("{name} is ignored: no such setting"));
+        }
+        let known = similar.filter(|known| known.replace('_', "") == rest.replace('_', ""));
         let Some(known) = known else {
             let problem = "not implemented yet, and ignoring it would be unsafe: unset it to start";
             return Err(Error::setting(&name, problem));

@@ -27,6 +27,7 @@ fn main() -> ExitCode {
     if let Some(exit) = process.supervise() {
         return exit.unwrap_or_else(|error| fail(&format!("cannot restart: {error}"), 1));
     }
+    let arguments = cli::normalize_flags(&parser(), &arguments);
     let command = match read(arguments, &ProcessEnvironment, cli::extend_server_help) {
         Ok(command) => command,
         Err(ConfigError::Help(text)) => {
