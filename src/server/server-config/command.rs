@@ -7,7 +7,8 @@ use std::path::{Path, PathBuf};
 use settings::table::{general, telemetry};
 
 use crate::certs_command::{self, CertsCommand};
-use crate::credential::{self, Credential};
+use crate::config_file::ConfigFile;
+use crate::credential::Credential;
 use crate::environment::Environment;
 use crate::error::Error;
 use crate::flags::{self, ClusterStateFlags, CommonFlags, Flags, ParsedArgs, ServerFlags};
@@ -175,11 +176,12 @@ fn remote_node(vars: &Variables, node: String) -> Result<RemoteNode, Error> {
         value: node,
     };
     let node = node.parse_with(parse_node_address, "HOST:PORT or a URL of a node")?;
-    let root = credential::root(vars, false, &mut Vec::new())?;
+    let file = ConfigFile::read(None, vars)?;
+    let root = file.root(vars, false, &mut Vec::new())?;
     let missing = "not set: this command needs the root credential of the deployment";
     let root = root.ok_or_else(|| Error::setting("SARSEN_ROOT_USER", missing))?;
     Ok(RemoteNode {
-        drives: drives::configured_paths(vars, node.port),
+        drives: drives::configured_paths(vars, &file.pools, node.port),
         node,
         root,
         cluster_secret: cluster_secret(vars).ok().flatten(),

@@ -58,7 +58,8 @@ pub(crate) fn root(
     Ok(credential)
 }
 
-fn validate(user: &Variable, secret: &Variable) -> Result<Credential, Error> {
+/// Checks the lengths and characters of a credential.
+pub(crate) fn validate(user: &Variable, secret: &Variable) -> Result<Credential, Error> {
     let illegal =
         |c: char| c.is_whitespace() && c != ' ' || c.is_control() || matches!(c, '=' | ',' | '/');
     let name = user.value.as_str();

@@ -2,12 +2,13 @@
 
 use std::path::{Component, Path, PathBuf};
 
-use placement::{ConfiguredParity, expand_drives, parse_groups};
+use placement::{ConfiguredParity, expand_drives, parse_groups, parse_pool};
 use settings::Key;
 use settings::table::{erasure, general, storage_class};
 use types::NodeId;
 
 use crate::Config;
+use crate::config_file::Pool;
 use crate::error::Error;
 use crate::nodes::{Endpoint, NodeAddress, Nodes, Scheme, is_url};
 use crate::tls::Tls;
@@ -44,9 +45,39 @@ pub(crate) fn read(
     let arguments = effective_arguments(vars, arguments, warnings);
     check_not_mixed(&arguments)?;
     let set_drives = vars.optional(&erasure::ERASURE_SET_DRIVE_COUNT)?;
+    resolve(parse_groups(&arguments, set_drives)?, port, tls, warnings)
+}
+
+/// Parses the pools of a configuration file, which replace `arguments` and the variables' drives.
+pub(crate) fn parse_pools(
+    vars: &Variables,
+    pools: &[Pool],
+    arguments: &[String],
+    warnings: &mut Vec<String>,
+) -> Result<Vec<placement::DriveGroup>, Error> {
+    if !effective_arguments(vars, arguments, &mut Vec::new()).is_empty() {
+        warnings.push(
+            "the pools of the configuration file replace the other drive arguments".to_owned(),
+        );
+    }
+    let set_drives = vars.optional(&erasure::ERASURE_SET_DRIVE_COUNT)?;
+    let parse = |pool: &Pool| parse_pool(pool.arguments(), set_drives.or(pool.set_drives()));
+    let groups: Vec<_> = pools.iter().map(parse).collect::<Result<_, _>>()?;
+    let drives = groups.iter().flat_map(|group| group.drives.iter().cloned());
+    check_not_mixed(&Vec::from_iter(drives))?;
+    Ok(groups)
+}
+
+/// Assigns the drives to their nodes, and checks that they can be used together.
+pub(crate) fn resolve(
+    parsed: Vec<placement::DriveGroup>,
+    port: u16,
+    tls: &Tls,
+    warnings: &mut Vec<String>,
+) -> Result<Drives, Error> {
     let mut nodes = Nodes::default();
     let mut groups = Vec::new();
-    for group in parse_groups(&arguments, set_drives)? {
+    for group in parsed {
         let drives = group
             .drives
             .iter()
@@ -87,10 +118,16 @@ pub fn parse_endpoints(
     expand_drives(arguments)?.iter().map(parse).collect()
 }
 
-/// Returns the distinct paths of the drives that the environment names, on whichever node.
-pub(crate) fn configured_paths(vars: &Variables, port: u16) -> Vec<PathBuf> {
-    let arguments = effective_arguments(vars, &[], &mut Vec::new());
-    let drives = expand_drives(&arguments).unwrap_or_default();
+/// Returns the distinct paths of the drives in `pools` or else the environment, on whichever node.
+pub(crate) fn configured_paths(vars: &Variables, pools: &[Pool], port: u16) -> Vec<PathBuf> {
+    let drives: Vec<String> = if pools.is_empty() {
+        expand_drives(&effective_arguments(vars, &[], &mut Vec::new())).unwrap_or_default()
+    } else {
+        let groups = pools
+            .iter()
+            .filter_map(|pool| parse_pool(pool.arguments(), None).ok());
+        groups.flat_map(|group| group.drives).collect()
+    };
     let mut nodes = Nodes::default();
     let endpoints = drives
         .iter()

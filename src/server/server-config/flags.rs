@@ -154,7 +154,9 @@ pub(crate) struct ServerFlags {
     /// cannot be used again.
     #[arg(long)]
     pub(crate) import_move: bool,
-    #[arg(long, hide = true)]
+    /// YAML file with the drives, addresses, certificate directory and root credential, in MinIO's
+    /// format. It takes precedence over flags and variables.
+    #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<String>,
     #[arg(short = 'C', long, hide = true)]
     pub(crate) config_dir: Option<String>,
@@ -206,7 +208,7 @@ pub(crate) enum ParsedArgs {
 }
 
 /// The arguments of `sarsen server`.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(crate) struct Flags {
     pub(crate) common: CommonFlags,
     pub(crate) server: ServerFlags,

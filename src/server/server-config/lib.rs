@@ -9,6 +9,7 @@
 mod acme;
 mod certs_command;
 mod command;
+mod config_file;
 mod credential;
 mod drives;
 mod environment;
@@ -41,6 +42,7 @@ use std::time::Duration;
 pub use acme::AcmeConfig;
 pub use certs_command::{CertsAction, CertsCommand, SigningArgs};
 pub use command::{Command, LossConsent, RecoveryMode, RemoteNode, read};
+use config_file::ConfigFile;
 pub use credential::Credential;
 pub use drives::{DriveGroup, parse_endpoints};
 pub use environment::{Environment, ProcessEnvironment};
@@ -186,8 +188,14 @@ pub enum Banner {
 
 /// Builds and validates the configuration from flags and environment variables.
 fn build_config(flags: &Flags, vars: &Variables) -> Result<Config, Error> {
-    reject_unsupported_flags(flags)?;
+    // Ignoring it would make the server listen on networks that it excludes.
+    if flags.server.interface.is_some() {
+        let problem = "not implemented; pass the interface's IP address in --address";
+        return Err(Error::setting("--interface", problem));
+    }
     let mut warnings = vars.check_names()?;
+    let file = ConfigFile::read(flags.server.config.as_deref(), vars)?;
+    let flags = &file.override_flags(flags, vars, &mut warnings)?;
     for flag in &flags.ignored {
         warnings.push(format!(
             "--{flag} is ignored: Sarsen has no equivalent option"
@@ -214,7 +222,12 @@ fn build_config(flags: &Flags, vars: &Variables) -> Result<Config, Error> {
     }
     let address = address(flags, vars)?;
     let configured = &flags.server.drives;
-    let drives = drives::read(vars, configured, address.port, &tls, &mut warnings)?;
+    let drives = if file.pools.is_empty() {
+        drives::read(vars, configured, address.port, &tls, &mut warnings)?
+    } else {
+        let groups = drives::parse_pools(vars, &file.pools, configured, &mut warnings)?;
+        drives::resolve(groups, address.port, &tls, &mut warnings)?
+    };
     let console_flag = flags.server.console_address.as_deref();
     let console_default = web_console::default_address(&address, &drives.nodes);
     Ok(Config {
@@ -226,7 +239,7 @@ fn build_config(flags: &Flags, vars: &Variables) -> Result<Config, Error> {
         drive_groups: drives.groups,
         parity: drives::read_parity(vars)?,
         nodes: (1..).map(NodeId::new).zip(drives.nodes).collect(),
-        root: credential::root(vars, dev, &mut warnings)?,
+        root: file.root(vars, dev, &mut warnings)?,
         fs_policy,
         region: region(vars)?,
         domains: domains(vars, &mut warnings)?,
@@ -265,28 +278,6 @@ fn certs_dir(flags: &Flags, vars: &Variables) -> Option<String> {
     let config_dir = config_dir.filter(|_| vars.value(&certs::CERTS_DIR).is_none());
     let configured = flags.common.certs_dir.clone();
     configured.or(config_dir.map(|directory| format!("{directory}/certs")))
-}
-
-/// Rejects the MinIO flags that are not implemented, and that it would be unsafe to ignore.
-fn reject_unsupported_flags(flags: &Flags) -> Result<(), Error> {
-    let unsupported = [
-        // The file can hold the root credential, the listen address and the certificate directory.
-        (
-            "--config",
-            flags.server.config.is_some(),
-            "not implemented; pass the file's pools as arguments, and its settings as flags or variables",
-        ),
-        // The server would listen on networks that the flag excludes.
-        (
-            "--interface",
-            flags.server.interface.is_some(),
-            "not implemented; pass the interface's IP address in --address",
-        ),
-    ];
-    match unsupported.into_iter().find(|(_, given, _)| *given) {
-        Some((name, _, reason)) => Err(Error::setting(name, reason)),
-        None => Ok(()),
-    }
 }
 
 fn address(flags: &Flags, vars: &Variables) -> Result<Address, Error> {

@@ -20,7 +20,7 @@ fn rejects_invalid_flags() {
     let flags = [
         (
             "server --config c.yaml",
-            "--config: not implemented; pass the file's pools as arguments, and its settings as flags or variables",
+            "c.yaml: cannot read the configuration file: No such file or directory (os error 2)",
         ),
         (
             "server --interface eth0 /d",

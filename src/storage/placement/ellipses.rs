@@ -44,6 +44,27 @@ impl Pattern {
 
     /// Parses a pattern. Every brace must belong to an ellipsis.
     pub(crate) fn parse(argument: &str) -> Result<Self, Error> {
+        Self::parse_with(argument, |body| expand_range(argument, body))
+    }
+
+    /// Like [`Self::parse`], but also accepts lists such as `{a,c,f}`.
+    pub(crate) fn parse_with_lists(argument: &str) -> Result<Self, Error> {
+        Self::parse_with(argument, |body| {
+            let items = || body.split(',').map(str::trim);
+            if body.contains(',') && !items().any(|item| item.is_empty() || Self::is_pattern(item))
+            {
+                Ok(items().map(str::to_owned).collect())
+            } else {
+                expand_range(argument, body)
+            }
+        })
+    }
+
+    /// `expand` returns the values for the text between two braces.
+    fn parse_with(
+        argument: &str,
+        expand: impl Fn(&str) -> Result<Vec<String>, Error>,
+    ) -> Result<Self, Error> {
         let invalid = || Error::Ellipsis {
             argument: argument.to_owned(),
         };
@@ -53,7 +74,7 @@ impl Pattern {
         let mut drives = 1usize;
         while let Some((prefix, after)) = rest.split_once('{') {
             let (body, next) = after.split_once('}').ok_or_else(invalid)?;
-            let values = expand_range(argument, body)?;
+            let values = expand(body)?;
             drives = drives.saturating_mul(values.len());
             if drives > max_drives(argument) {
                 return Err(too_many_drives(argument));

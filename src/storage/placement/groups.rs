@@ -80,6 +80,43 @@ pub fn parse_groups(
     Ok(groups)
 }
 
+/// Parses a pool of a configuration file, whose arguments form one group.
+///
+/// # Errors
+///
+/// Fails if there is no argument, or one is empty or malformed.
+pub fn parse_pool(arguments: &[String], set_drives: Option<usize>) -> Result<DriveGroup, Error> {
+    let mut drives = Vec::new();
+    for argument in arguments {
+        if argument.trim().is_empty() {
+            return Err(Error::EmptyArgument);
+        } else if Pattern::is_pattern(argument) {
+            drives.extend(Pattern::parse_with_lists(argument)?.expand());
+        } else {
+            drives.push(argument.clone());
+        }
+    }
+    if drives.is_empty() {
+        return Err(Error::NoDrives);
+    }
+    let hosts: HashSet<&str> = drives
+        .iter()
+        .filter_map(|drive| drive.split_once("://")?.1.split('/').next())
+        .collect();
+    let hosts = Some(hosts.len()).filter(|hosts| *hosts > 0);
+    let args = arguments.join(" ");
+    let width = choose_set_size(&args, drives.len(), hosts, set_drives);
+    let problem = width.clone().err();
+    let width = width.unwrap_or_else(|_| automatic_set_size(drives.len(), hosts));
+    Ok(DriveGroup {
+        args,
+        drives,
+        width: u8::try_from(width).unwrap_or(u8::MAX),
+        is_width_set: set_drives.is_some(),
+        problem,
+    })
+}
+
 /// Returns the drives that `arguments` name, with all ellipses expanded.
 ///
 /// # Errors

@@ -31,7 +31,7 @@ mod spread;
 
 pub use ellipses::expand;
 pub use error::Error;
-pub use groups::{DriveGroup, expand_drives, parse_groups};
+pub use groups::{DriveGroup, expand_drives, parse_groups, parse_pool};
 pub use leases::{LeaseholderId, balance_leases};
 pub use locate::{Location, drive_of, locate, shard_on};
 pub use parity::{ConfiguredParity, Parity, StorageClasses};
