@@ -40,7 +40,7 @@ use rustls::ClientConfig;
 use tokio::time::timeout;
 
 pub use self::link_local::{connect, is_link_local_endpoint, resolve};
-pub use self::tls::{certified_key, set_client_certificate, tls_config};
+pub use self::tls::{SUPPORTED_KEYS, certified_key, set_client_certificate, tls_config};
 pub use self::verifier::CertVerifier;
 pub use self::webhook::WebhookClient;
 

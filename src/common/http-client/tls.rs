@@ -33,8 +33,20 @@ pub fn certified_key(
 ) -> io::Result<CertifiedKey> {
     let key = PrivateKeyDer::from_pem_slice(key_pem)
         .map_err(|_| io::Error::other("the file contains no unencrypted PEM private key"))?;
-    CertifiedKey::from_der(chain, key, &default_provider()).map_err(io::Error::other)
+    let provider = default_provider();
+    if provider
+        .key_provider
+        .load_private_key(key.clone_key())
+        .is_err()
+    {
+        let problem = format!("the key is too short or not supported; use {SUPPORTED_KEYS}");
+        return Err(io::Error::other(problem));
+    }
+    CertifiedKey::from_der(chain, key, &provider).map_err(io::Error::other)
 }
+
+/// The private keys that TLS can use, for error messages.
+pub const SUPPORTED_KEYS: &str = "RSA with 2048 to 8192 bits, P-256, P-384, P-521 or Ed25519";
 
 /// Sets the client certificate for mutual TLS. `load` runs again for each handshake, so that a
 /// renewed certificate needs no restart.

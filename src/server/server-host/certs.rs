@@ -51,7 +51,7 @@ pub enum Error {
         /// The failed check.
         problem: String,
     },
-    /// A key that does not match its certificate, or has an unsupported type.
+    /// A key that does not match its certificate.
     #[error("{} and {} do not match: {reason}", .certificate.display(), .private_key.display())]
     Mismatch {
         /// The certificate's file.

@@ -68,6 +68,8 @@ struct LoadedCert {
     origin: (CertPair, FileStamp),
     key: Arc<CertifiedKey>,
     expiry: Timestamp,
+    /// The DNS names and IP addresses that it covers.
+    names: Vec<String>,
 }
 
 impl Certificates {
@@ -77,7 +79,7 @@ impl Certificates {
     ///
     /// # Errors
     ///
-    /// Fails if a certificate or key cannot be read or generated, or they do not match.
+    /// Fails if the default certificate or its key cannot be read or generated, or they do not match.
     pub fn load(tls: &Tls, interfaces: &[IpAddr]) -> Result<Option<Arc<Self>>, Error> {
         let generated = |directory: &Path, acme| Source::Generated {
             directory: directory.to_owned(),
@@ -107,18 +109,42 @@ impl Certificates {
             Tls::Acme(acme) => generated(&acme.certs_dir, Some(Arc::new(Renewer::new(acme)))),
         };
         source.prepare()?;
-        let loaded = source
-            .pairs()?
-            .into_iter()
-            .map(|pair| source.read(&pair))
-            .collect::<Result<Vec<_>, Error>>()?;
-        Ok(Some(Arc::new(Self {
-            source,
-            state: RwLock::new(State {
-                loaded,
-                rejected: Vec::new(),
-            }),
-        })))
+        let mut state = State {
+            loaded: Vec::new(),
+            rejected: Vec::new(),
+        };
+        for pair in source.pairs()? {
+            let stamp = pair.stamp();
+            match source.read(&pair) {
+                Ok(loaded) => state.loaded.push(loaded),
+                // Subdirectories also hold old and unfinished pairs, which MinIO skips too.
+                Err(error) if matches!(&source, Source::Files { main, .. } if *main != pair) => {
+                    tracing::warn!(%error, "skipping the certificate of a subdirectory");
+                    state.rejected.push((pair, stamp));
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        let state = RwLock::new(state);
+        Ok(Some(Arc::new(Self { source, state })))
+    }
+
+    /// Returns the hosts for which a client can verify this server: `preferred` alone if a
+    /// certificate covers it, or else the default certificate's names and addresses.
+    pub fn verifiable_hosts(&self, preferred: &str) -> Vec<String> {
+        let state = self.state.read().unwrap_or_else(PoisonError::into_inner);
+        let mut leaves = state
+            .loaded
+            .iter()
+            .filter_map(|loaded| loaded.key.cert.first());
+        if preferred.parse::<IpAddr>().is_err() && leaves.any(|leaf| covers_name(leaf, preferred)) {
+            return vec![preferred.to_owned()];
+        }
+        let names = state.loaded.iter().take(1).flat_map(|loaded| &loaded.names);
+        names
+            .filter(|name| !name.starts_with('*'))
+            .cloned()
+            .collect()
     }
 
     /// Returns the CA certificate that clients must trust, if the server generates its
@@ -297,6 +323,7 @@ impl Source {
             origin,
             key: Arc::new(key),
             expiry: details::timestamp(details.not_after),
+            names: details.names().to_vec(),
         })
     }
 

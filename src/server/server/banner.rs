@@ -24,6 +24,8 @@ pub(crate) struct BannerInfo {
     pub(crate) interfaces: Vec<IpAddr>,
     /// How clients connect.
     pub(crate) transport: ClientTransport,
+    /// The names and addresses for which clients can verify the certificate.
+    pub(crate) verifiable_hosts: Vec<String>,
     /// The name of the root user.
     pub(crate) root_user: String,
     /// The root password, if this start generated it. It is shown only once.
@@ -145,11 +147,24 @@ fn describe_tolerance(text: &mut String, info: &BannerInfo) {
     }
 }
 
+/// Returns a URL of the S3 API, with a host that passes TLS verification if there is one.
+fn example_endpoint(info: &BannerInfo) -> String {
+    let addresses = addresses(info, &info.listening);
+    let hosts = &info.verifiable_hosts;
+    let covered = addresses
+        .iter()
+        .find(|address| hosts.contains(&address.ip().to_string()));
+    let name = hosts.iter().find(|host| host.parse::<IpAddr>().is_err());
+    let authority = match (covered, name, addresses.first()) {
+        (None, Some(name), Some(first)) => format!("{name}:{}", first.port()),
+        (Some(address), ..) | (None, None, Some(address)) => address.to_string(),
+        (None, _, None) => return String::new(),
+    };
+    format!("{}://{authority}", scheme(info))
+}
+
 fn next_steps(text: &mut String, info: &BannerInfo) {
-    let endpoint = endpoints(info, &info.listening)
-        .into_iter()
-        .next()
-        .unwrap_or_default();
+    let endpoint = example_endpoint(info);
     let trust = match &info.transport {
         ClientTransport::GeneratedCa(path) => {
             format!("  install -Dt ~/.mc/certs/CAs {}\n", path.display())
@@ -169,13 +184,21 @@ fn line(text: &mut String, name: &str, value: &str) {
     writeln!(text, "{name:<13} {value}").expect("writing to a String cannot fail");
 }
 
-/// Returns the URLs of `listeners`, with IPv4 and loopback addresses first.
-fn endpoints(info: &BannerInfo, listeners: &[SocketAddr]) -> Vec<String> {
-    let scheme = if info.transport == ClientTransport::Http {
+fn scheme(info: &BannerInfo) -> &'static str {
+    if info.transport == ClientTransport::Http {
         "http"
     } else {
         "https"
-    };
+    }
+}
+
+fn endpoints(info: &BannerInfo, listeners: &[SocketAddr]) -> Vec<String> {
+    let url = |address: SocketAddr| format!("{}://{address}", scheme(info));
+    addresses(info, listeners).into_iter().map(url).collect()
+}
+
+/// Returns the addresses of `listeners`, with IPv4 and loopback addresses first.
+fn addresses(info: &BannerInfo, listeners: &[SocketAddr]) -> Vec<SocketAddr> {
     let mut addresses: Vec<SocketAddr> = Vec::new();
     for listening in listeners {
         if listening.ip().is_unspecified() {
@@ -188,9 +211,6 @@ fn endpoints(info: &BannerInfo, listeners: &[SocketAddr]) -> Vec<String> {
     addresses.sort_unstable_by_key(|address| (address.is_ipv6(), !address.ip().is_loopback()));
     addresses.dedup();
     addresses
-        .iter()
-        .map(|address| format!("{scheme}://{address}"))
-        .collect()
 }
 
 #[cfg(test)]
@@ -213,6 +233,7 @@ mod tests {
                 .map(|ip| ip.parse().unwrap())
                 .to_vec(),
             transport: ClientTransport::Http,
+            verifiable_hosts: Vec::new(),
             root_user: "ann".to_owned(),
             new_password: None,
             drives: (4, 4),

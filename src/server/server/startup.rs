@@ -892,6 +892,9 @@ fn announce(
         websites,
         interfaces,
         transport,
+        verifiable_hosts: (node.certificates.as_deref())
+            .map(|certificates| certificates.verifiable_hosts(&config.address.host))
+            .unwrap_or_default(),
         root_user: root.map_or_else(String::new, |root| root.access_key),
         new_password: generated_root.map(|generated_root| Secret::new(generated_root.secret_key)),
         drives: (

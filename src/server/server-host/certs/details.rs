@@ -12,6 +12,7 @@ use types::Timestamp;
 use x509_parser::error::X509Error;
 use x509_parser::extensions::GeneralName;
 use x509_parser::parse_x509_certificate;
+use x509_parser::public_key::PublicKey;
 use x509_parser::time::ASN1Time;
 
 use crate::certs::{Error, files};
@@ -43,6 +44,8 @@ pub struct CertInfo {
     pub not_after: SystemTime,
     /// As a SubjectPublicKeyInfo.
     pub(crate) public_key: Vec<u8>,
+    /// The length of the modulus, if the key is an RSA key.
+    pub(crate) rsa_bits: Option<usize>,
 }
 
 impl CertInfo {
@@ -85,6 +88,10 @@ impl CertInfo {
             not_before: time(parsed.validity().not_before),
             not_after: time(parsed.validity().not_after),
             public_key: parsed.public_key().raw.to_vec(),
+            rsa_bits: match parsed.public_key().parsed() {
+                Ok(PublicKey::RSA(key)) => Some(key.key_size()),
+                _ => None,
+            },
         })
     }
 

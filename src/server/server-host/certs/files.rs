@@ -6,6 +6,7 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
+use http_client::SUPPORTED_KEYS;
 use rcgen::KeyPair;
 use rustls::InconsistentKeys;
 use rustls::crypto::aws_lc_rs::default_provider;
@@ -16,6 +17,9 @@ use rustls::sign::CertifiedKey;
 use crate::certs::details::CertInfo;
 use crate::certs::{Error, key};
 use crate::secret::Secret;
+
+/// The shortest RSA modulus that rustls signs with.
+const RSA_BITS_MIN: usize = 2048;
 
 /// The subdirectory of trusted CAs. It is not searched for server certificates.
 pub const CA_DIR: &str = "CAs";
@@ -72,7 +76,16 @@ impl CertPair {
         let details = CertInfo::read(&self.certificate)?;
         let key = key::read(&self.private_key, password)?;
         let key = default_provider().key_provider.load_private_key(key);
-        let key = key.map_err(mismatch)?;
+        let key = key.map_err(|_| Error::Invalid {
+            path: self.private_key.clone(),
+            problem: match details.rsa_bits {
+                Some(bits @ ..RSA_BITS_MIN) => format!(
+                    "the certificate's RSA key of {bits} bits is too short; issue a certificate \
+                     for a key of at least {RSA_BITS_MIN} bits"
+                ),
+                _ => format!("the key is damaged or not supported; use {SUPPORTED_KEYS}"),
+            },
+        })?;
         // Checked here because rustls rejects the version 1 certificates that `openssl x509 -req`
         // creates.
         if key.public_key().as_deref() != Some(&details.public_key[..]) {

@@ -90,7 +90,12 @@ fn invalid_files_fail_with_one_line_error() {
     write_pair(dir.path(), "b.example");
     fs::create_dir(dir.path().join("half")).unwrap();
     fs::write(dir.path().join("half/public.crt"), "").unwrap();
-    assert!(failure().contains("half/public.crt"));
+    let (reloaded, errors) = load(&tls).refresh();
+    assert_eq!(
+        (reloaded, errors.len()),
+        (0, 0),
+        "it is skipped, and reported only once"
+    );
 }
 
 #[test]
