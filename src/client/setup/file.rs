@@ -342,6 +342,7 @@ fn parse_document(field: &Field<'_>, bucket: Option<&BucketName>) -> Result<Valu
     if text.len() > Policy::LEN_MAX {
         return Err(field.error(format!("the policy exceeds {} bytes", Policy::LEN_MAX)));
     }
+    let text = auth::standardize_policy(&text).map_err(|error| field.error(error))?;
     let checked = match bucket {
         Some(bucket) => Policy::validate_for_bucket(&text, bucket),
         None => Policy::validate_for_identity(&text),

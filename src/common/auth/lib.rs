@@ -32,6 +32,7 @@ mod action;
 mod dn;
 mod encrypted_payload;
 mod error;
+mod json;
 mod key;
 mod metrics_token;
 mod permit;
@@ -46,12 +47,14 @@ pub use encrypted_payload::{
     Salt, decrypt_payload, decrypt_with_one_time_key, encrypt_payload, encrypt_with_one_time_key,
 };
 pub use error::Error;
+pub use json::parse_unambiguous_json;
 pub use key::{AccessKey, SecretKey};
 pub use metrics_token::verify_metrics_token;
 pub use permit::{
     BUCKET_POLICY_ACTIONS, Denied, Identity, Owner, Permit, PolicySet, PublicAcls, Resource,
     authorize, authorize_self_service, is_administrator,
 };
+pub use policy::spelling::{standardize_policy, standardize_policy_json};
 pub use policy::{
     BUILT_IN, Caller, ConditionTrace, ConditionValues, Effect, Grantee, GranteeKind, Grants,
     JWT_CLAIMS, MalformedPolicy, MinioPolicy, Mismatch, Network, Policy, RightsChange,

@@ -18,6 +18,7 @@ mod keys;
 mod minio;
 mod network;
 mod pattern;
+pub(crate) mod spelling;
 mod statement;
 mod trace;
 mod validate;

@@ -188,9 +188,12 @@ fn parse_policy(bucket: &BucketName, body: &[u8]) -> Result<String, S3Error> {
             Policy::LEN_MAX as u64,
         ));
     }
-    let text = String::from_utf8_lossy(body).into_owned();
-    Policy::validate_for_bucket(&text, bucket)
-        .map_err(|error| S3Error::new(ErrorCode::MalformedPolicy, error.to_string()))?;
+    let malformed = |reason: String| S3Error::new(ErrorCode::MalformedPolicy, reason);
+    // A replaced character would make a Deny match nothing.
+    let text =
+        str::from_utf8(body).map_err(|_| malformed("Policies must be valid UTF-8.".into()))?;
+    let text = auth::standardize_policy(text).map_err(|error| malformed(error.to_string()))?;
+    Policy::validate_for_bucket(&text, bucket).map_err(|error| malformed(error.to_string()))?;
     Ok(text)
 }
 

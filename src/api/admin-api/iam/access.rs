@@ -247,7 +247,10 @@ fn validate(bucket: Option<&BucketName>, ctx: &AdminContext) -> PolicyValidation
         error: Some(error),
         ..PolicyValidation::default()
     };
-    let text = String::from_utf8_lossy(&ctx.body);
+    let text = match support::decode_text(&ctx.body) {
+        Ok(text) => text,
+        Err(error) => return invalid(error.to_string()),
+    };
     if text.len() > Policy::LEN_MAX {
         return invalid(format!("The policy exceeds {} bytes.", Policy::LEN_MAX));
     }
@@ -258,6 +261,10 @@ fn validate(bucket: Option<&BucketName>, ctx: &AdminContext) -> PolicyValidation
             ..invalid(format!("The policy is not valid JSON: {error}"))
         };
     }
+    let text = match auth::standardize_policy(&text) {
+        Ok(text) => text,
+        Err(error) => return invalid(error.to_string()),
+    };
     let is_public = match bucket {
         Some(bucket) => Policy::validate_for_bucket(&text, bucket)
             .and_then(|()| Policy::parse_for_bucket(&text, bucket))

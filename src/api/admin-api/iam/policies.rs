@@ -39,7 +39,9 @@ pub(crate) fn check_name(name: &str) -> Result<(), S3Error> {
 
 /// Creates or replaces a policy.
 pub(crate) async fn add(name: String, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-    let change = prepare(name, &String::from_utf8_lossy(&ctx.body))?;
+    let text = support::decode_text(&ctx.body)
+        .map_err(|error| S3Error::new(ErrorCode::XMinioMalformedIAMPolicy, error.to_string()))?;
+    let change = prepare(name, &text)?;
     ctx.change_iam(change).await.map(|()| empty_response())
 }
 
@@ -55,8 +57,9 @@ pub(crate) fn prepare(name: String, text: &str) -> Result<IdentityChange, S3Erro
     let malformed = |error: auth::MalformedPolicy| {
         S3Error::new(ErrorCode::XMinioMalformedIAMPolicy, error.to_string())
     };
-    Policy::validate_for_identity(text).map_err(malformed)?;
-    let text = PolicyText::new(text);
+    let text = auth::standardize_policy(text).map_err(malformed)?;
+    Policy::validate_for_identity(&text).map_err(malformed)?;
+    let text = PolicyText::new(&text);
     Ok(IdentityChange::SetPolicy { name, text })
 }
 

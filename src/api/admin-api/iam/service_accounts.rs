@@ -48,6 +48,7 @@ pub(crate) fn apply_attributes(
         let malformed = |error: auth::MalformedPolicy| {
             S3Error::new(ErrorCode::XMinioMalformedIAMPolicy, error.to_string())
         };
+        let text = auth::standardize_policy(&text).map_err(malformed)?;
         Policy::validate_for_identity(&text).map_err(malformed)?;
         key.policy = Some(text);
     }

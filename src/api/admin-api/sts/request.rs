@@ -126,11 +126,13 @@ impl StsRequest {
             return Err(invalid("Policy must not have more than 2048 characters."));
         }
         // An empty policy is an error. It must not be treated as "no restriction".
-        if let Some(Err(error)) = policy.map(Policy::validate_for_identity) {
-            let code = ErrorCode::MalformedPolicyDocument;
-            return Err(S3Error::new(code, error.to_string()));
-        }
-        let policy = policy.map(str::to_owned);
+        let policy = policy.map(|text| {
+            let text = auth::standardize_policy(text)?;
+            Policy::validate_for_identity(&text).map(|()| text)
+        });
+        let policy = policy
+            .transpose()
+            .map_err(|error| S3Error::new(ErrorCode::MalformedPolicyDocument, error.to_string()))?;
         let revoke_type = form
             .value("TokenRevokeType")
             .filter(|revoke_type| !revoke_type.is_empty());

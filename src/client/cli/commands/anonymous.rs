@@ -7,6 +7,7 @@ use http::Method;
 use s3_client::{AnonymousAccess, ApiRequest, S3Client};
 use serde_json::{Value, json};
 
+use super::admin::policies::read_policy;
 use super::bucket_access::has_acls;
 use crate::error::Error;
 use crate::list::Depth;
@@ -145,13 +146,7 @@ impl AnonymousCommand {
                 report("set", name, format!("set to `{name}`"))
             }
             Self::SetJson { file, .. } => {
-                let text = support::read_text_file(file).map_err(Error::file(file))?;
-                let policy = serde_json::from_str(&text).map_err(|error| {
-                    Error::Usage(format!(
-                        "`{}` is not a valid policy: {error}",
-                        file.display()
-                    ))
-                })?;
+                let policy = read_policy(file)?;
                 put_policy(&client, &target.bucket, &policy).await?;
                 report(
                     "set-json",

@@ -221,6 +221,8 @@ fn parse(
 
 /// Keeps the original text, because the normal form may exceed the size limit.
 fn parse_policy(bucket: &str, document: &str) -> Result<Entry, S3Error> {
+    let standard = auth::standardize_policy(document);
+    let document = standard.as_deref().unwrap_or(document);
     let mut policy: Value = serde_json::from_str(document).unwrap_or_default();
     let document = match document.len() {
         0..=Policy::LEN_MAX => document.to_owned(),

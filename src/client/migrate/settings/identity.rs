@@ -117,10 +117,11 @@ pub(super) fn parse_files(
         entries.extend(entry.map(|entry| (Setting::Identity(kind, normalize(name)), entry)));
     };
     for (name, policy) in &policies {
+        let standard = auth::standardize_policy_json(policy);
         add(
             IdentityKind::Policy,
             name,
-            policy_entry(name, policy.clone()),
+            policy_entry(name, standard.unwrap_or_else(|_| policy.clone())),
         );
     }
     for (name, user) in &users {
@@ -350,7 +351,8 @@ fn access_key_entry(key: &Value, users: &Entries, caller: &str, is_source: bool)
             format!("unknown user {parent}")
         }
     };
-    let mut policy = key["sessionPolicy"].clone();
+    let policy = key["sessionPolicy"].clone();
+    let mut policy = auth::standardize_policy_json(&policy).unwrap_or(policy);
     // MinIO's own import turns the absence of a policy into this, and the key still inherits.
     if policy["Statement"].is_null() && str_field(&policy, "Version").is_empty() {
         policy = Value::Null;

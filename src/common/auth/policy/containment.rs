@@ -8,6 +8,8 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
+use super::spelling::standardize_policy;
+
 const VERSION: &str = "2012-10-17";
 
 /// A statement in normal form, and its document's version if it may contain a policy variable.
@@ -23,7 +25,8 @@ pub struct Statements {
 impl Statements {
     /// Reads a document. Whatever is not clearly an Allow counts as a Deny.
     pub fn of(document: &str) -> Self {
-        let mut policy: Value = serde_json::from_str(document).unwrap_or_default();
+        let standard = standardize_policy(document).unwrap_or_default();
+        let mut policy: Value = serde_json::from_str(&standard).unwrap_or_default();
         let list = match policy.get_mut("Statement").map(Value::take) {
             Some(Value::Array(list)) => list,
             Some(Value::Null) => Vec::new(),

@@ -161,16 +161,16 @@ fn apply_drafts(
         S3Error::new(ErrorCode::XMinioMalformedIAMPolicy, error.to_string())
     };
     for (name, text) in &body.draft_policies {
-        simulator
-            .apply_identity_draft(name, text)
+        auth::standardize_policy(text)
+            .and_then(|text| simulator.apply_identity_draft(name, &text))
             .map_err(malformed)?;
     }
     if let Some(text) = &body.draft_bucket_policy {
         let bucket = request.resource.bucket();
         let bucket =
             bucket.ok_or_else(|| invalid_argument("A draft bucket policy requires a bucket."))?;
-        simulator
-            .apply_bucket_draft(bucket, text)
+        auth::standardize_policy(text)
+            .and_then(|text| simulator.apply_bucket_draft(bucket, &text))
             .map_err(malformed)?;
     }
     Ok(())

@@ -206,15 +206,17 @@ fn policy_record(name: &str) -> Value {
     json!({ "policy": name, "policyInfo": { "PolicyName": "", "Policy": null }, "isGroup": false })
 }
 
-/// Reads a JSON policy file.
-pub(super) fn read_policy(file: &Path) -> Result<Value, Error> {
+/// Reads a JSON policy file, and returns it in the standard spelling.
+pub(crate) fn read_policy(file: &Path) -> Result<Value, Error> {
     let text = support::read_text_file(file).map_err(Error::file(file))?;
-    serde_json::from_str(&text).map_err(|error| {
+    let invalid = |reason: String| {
         Error::Usage(format!(
-            "`{}` is not a valid policy: {error}",
+            "`{}` is not a valid policy: {reason}",
             file.display()
         ))
-    })
+    };
+    let text = auth::standardize_policy(&text).map_err(|error| invalid(error.to_string()))?;
+    serde_json::from_str(&text).map_err(|error| invalid(error.to_string()))
 }
 
 async fn create(session: &Session, policy: &PolicyArgs, file: &Path) -> Result<(), Error> {
