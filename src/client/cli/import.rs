@@ -18,6 +18,8 @@ pub(crate) type Fields = &'static [(&'static str, Shape)];
 #[derive(Clone, Copy)]
 pub(crate) enum Shape {
     Text,
+    /// An array of strings. A single string becomes an array.
+    Texts,
     Date,
     Flag,
     Number,
@@ -31,11 +33,24 @@ pub(crate) enum Shape {
 /// The tags in a filter.
 pub(crate) const TAGS: Shape = Shape::List(&[("Key", Shape::Text), ("Value", Shape::Text)]);
 
-/// Parses an object. The result has the spelling of `fields`, and omits all that is not set.
+/// Parses an object, or a list as the value of its first field. The result has the spelling of
+/// `fields`, and omits all that is not set.
 pub(crate) fn parse(text: &str, fields: Fields) -> Result<Value, Error> {
-    let object = serde_json::from_str(text)
+    let document = auth::parse_unambiguous_json(text.as_bytes())
         .map_err(|error| Error::Usage(format!("the input is not valid JSON: {error}")))?;
+    let object = match (document, fields) {
+        (Value::Object(object), _) => object,
+        (list @ Value::Array(_), [(names, _), ..]) => {
+            Map::from_iter([(first(names).to_owned(), list)])
+        }
+        _ => return Err(Error::Usage("the input must be a JSON object".to_owned())),
+    };
     normalize_object(object, fields, "").map_err(Error::Usage)
+}
+
+/// Returns the standard spelling of a field.
+fn first(names: &'static str) -> &'static str {
+    names.split('|').next().unwrap_or(names)
 }
 
 fn normalize_object(
@@ -43,7 +58,6 @@ fn normalize_object(
     fields: Fields,
     parent: &str,
 ) -> Result<Value, String> {
-    let first = |names: &'static str| names.split('|').next().unwrap_or(names);
     let mut normalized = Map::new();
     for (key, value) in object {
         let path = format!("{parent}{key}");
@@ -79,6 +93,10 @@ fn normalize(value: Value, shape: Shape, path: &str) -> Result<Value, String> {
         (Shape::Text | Shape::Date, value @ Value::String(_))
         | (Shape::Flag, value @ Value::Bool(_)) => Ok(value),
         (Shape::Number | Shape::Positive, value) if value.is_u64() => Ok(value),
+        (Shape::Texts, text @ Value::String(_)) => Ok(Value::Array(vec![text])),
+        (Shape::Texts, Value::Array(items)) if items.iter().all(Value::is_string) => {
+            Ok(Value::Array(items))
+        }
         (Shape::Object(fields), Value::Object(object)) => {
             normalize_object(object, fields, &format!("{path}."))
         }
@@ -100,6 +118,7 @@ fn normalize(value: Value, shape: Shape, path: &str) -> Result<Value, String> {
             path,
         )?])),
         (Shape::Text | Shape::Date, _) => expected("a string"),
+        (Shape::Texts, _) => expected("a list of strings"),
         (Shape::Flag, _) => expected("true or false"),
         (Shape::Number | Shape::Positive, _) => expected("a non-negative integer"),
         (Shape::Object(_), _) => expected("an object"),

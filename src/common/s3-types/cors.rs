@@ -105,7 +105,8 @@ impl CorsRule {
             allowed_methods: element.child_texts("AllowedMethod")?,
             allowed_headers: element.child_texts("AllowedHeader")?,
             expose_headers: element.child_texts("ExposeHeader")?,
-            max_age_seconds: max_age.map_err(|_| ErrorCode::MalformedXML)?,
+            max_age_seconds: max_age
+                .map_err(|_| element.invalid("needs a MaxAgeSeconds from 0 to 4294967295"))?,
         };
         rule.validate()?;
         Ok(rule)
@@ -113,7 +114,8 @@ impl CorsRule {
 
     fn validate(&self) -> Result<(), S3Error> {
         if self.allowed_origins.is_empty() || self.allowed_methods.is_empty() {
-            return Err(ErrorCode::MalformedXML.into());
+            let message = "CORSRule needs an AllowedOrigin and an AllowedMethod.";
+            return Err(S3Error::new(ErrorCode::MalformedXML, message));
         }
         let invalid = |message: String| Err(S3Error::invalid_request(message));
         if self
@@ -182,7 +184,7 @@ pub fn parse_cors(body: &[u8]) -> Result<Vec<CorsRule>, S3Error> {
     let root = Element::parse(body, "CORSConfiguration", BODY_MAX)?;
     root.allow_only(&["CORSRule"])?;
     match root.children.len() {
-        0 => Err(ErrorCode::MalformedXML.into()),
+        0 => Err(root.invalid("needs a CORSRule")),
         1..=RULES_MAX => root.children.iter().map(CorsRule::parse).collect(),
         _ => Err(S3Error::invalid_request(format!(
             "The number of CORS rules should not exceed allowed limit of {RULES_MAX} rules."

@@ -5,12 +5,23 @@ use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
 use http::Method;
-use s3_client::ApiRequest;
+use s3_client::{ApiRequest, array_items};
 use s3_types::{CorsRule, cors_configuration, parse_cors};
 use serde_json::{Value, json};
 
 use crate::error::Error;
+use crate::import::Shape::{List, Number, Text, Texts};
+use crate::import::{self, Fields};
 use crate::session::Session;
+
+const RULE: Fields = &[
+    ("ID", Text),
+    ("AllowedOrigins|AllowedOrigin", Texts),
+    ("AllowedMethods|AllowedMethod", Texts),
+    ("AllowedHeaders|AllowedHeader", Texts),
+    ("ExposeHeaders|ExposeHeader", Texts),
+    ("MaxAgeSeconds", Number),
+];
 
 /// Subcommands of `cors`.
 #[derive(Subcommand)]
@@ -19,7 +30,7 @@ pub(crate) enum CorsCommand {
     Set {
         /// ALIAS/BUCKET.
         path: String,
-        /// XML file with a CORSConfiguration, or - for standard input.
+        /// XML file with a CORSConfiguration, JSON as for the AWS CLI, or - for standard input.
         file: PathBuf,
     },
     /// Show a bucket's CORS rules.
@@ -41,7 +52,10 @@ impl CorsCommand {
         let request = |method| ApiRequest::new(method, &target.bucket, "").query("cors", "");
         let (record, line) = match &self {
             Self::Set { file, .. } => {
-                let document = read_document(file)?;
+                let mut document = read_document(file)?;
+                if is_json(&document) {
+                    document = cors_configuration(&parse_json(&document)?);
+                }
                 client
                     .send(&request(Method::PUT).body(document).with_content_md5())
                     .await?;
@@ -79,6 +93,44 @@ pub(super) fn read_document(file: &Path) -> Result<String, Error> {
     } else {
         support::read_text_file(file).map_err(Error::file(file))
     }
+}
+
+/// Returns whether a document starts as JSON does, and not as XML.
+pub(super) fn is_json(document: &str) -> bool {
+    document.trim_start().starts_with(['{', '['])
+}
+
+/// Parses the JSON of the AWS CLI, or the bare list of AWS's console. The server validates the values.
+fn parse_json(text: &str) -> Result<Vec<CorsRule>, Error> {
+    let config = import::parse(text, &[("CORSRules", List(RULE))])?;
+    if config["CORSRules"].is_null() {
+        let message = "the input has no `CORSRules`; to remove all, use `cors remove`";
+        return Err(Error::Usage(message.to_owned()));
+    }
+    let parse_rule = |(index, rule): (usize, &Value)| -> Result<CorsRule, Error> {
+        let texts = |name: &str| -> Vec<String> {
+            let texts = array_items(&rule[name]).filter_map(Value::as_str);
+            texts.map(str::to_owned).collect()
+        };
+        let max_age = rule["MaxAgeSeconds"]
+            .as_u64()
+            .map(u32::try_from)
+            .transpose();
+        Ok(CorsRule {
+            id: rule["ID"].as_str().map(str::to_owned),
+            allowed_origins: texts("AllowedOrigins"),
+            allowed_methods: texts("AllowedMethods"),
+            allowed_headers: texts("AllowedHeaders"),
+            expose_headers: texts("ExposeHeaders"),
+            max_age_seconds: max_age.map_err(|_| {
+                Error::Usage(format!("`CORSRules[{index}].MaxAgeSeconds` is too large"))
+            })?,
+        })
+    };
+    array_items(&config["CORSRules"])
+        .enumerate()
+        .map(parse_rule)
+        .collect()
 }
 
 /// Returns the JSON form that `mc` prints.

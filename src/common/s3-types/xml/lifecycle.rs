@@ -60,7 +60,7 @@ pub fn parse_lifecycle_with_warning(body: &[u8]) -> Result<(Rules, Option<String
     let elements = || root.children.iter().filter(|child| child.name == "Rule");
     let mut rules = elements().map(parse_rule).collect::<Result<Vec<_>, _>>()?;
     if rules.is_empty() {
-        return Err(ErrorCode::MalformedXML.into());
+        return Err(root.invalid("needs a Rule"));
     }
     if rules.len() > RULES_MAX {
         let message = format!("A lifecycle configuration can have at most {RULES_MAX} rules.");
@@ -117,7 +117,7 @@ fn parse_rule(element: &Element) -> Result<Rule, S3Error> {
             }
             "ID" | "Status" | "Filter" | "Prefix" | "Expiration" | NONCURRENT | ABORT_UPLOAD
             | PURGE_DELETED => {}
-            _ => return Err(ErrorCode::MalformedXML.into()),
+            other => return Err(element.invalid(&format!("cannot have {other:.64}"))),
         }
     }
     let legacy = parse_conditions(element)?;
@@ -130,7 +130,7 @@ fn parse_rule(element: &Element) -> Result<Rule, S3Error> {
             prefix: legacy.prefix,
             ..filter
         },
-        Some(_) => return Err(ErrorCode::MalformedXML.into()),
+        Some(_) => return Err(element.invalid("has a Prefix and a Filter with one; remove either")),
     };
     let id = element.child("ID")?.map(Element::raw_text).transpose()?;
     let expiration = element.child("Expiration")?;
@@ -143,7 +143,7 @@ fn parse_rule(element: &Element) -> Result<Rule, S3Error> {
         enabled: match element.required_child("Status")?.trimmed_text()? {
             "Enabled" => true,
             "Disabled" => false,
-            _ => return Err(ErrorCode::MalformedXML.into()),
+            _ => return Err(element.invalid("needs a Status of Enabled or Disabled")),
         },
         filter,
         has_legacy_prefix,
@@ -245,7 +245,7 @@ fn parse_filter(filter: &Element) -> Result<Filter, S3Error> {
     filter.allow_only(&names)?;
     // A prefix without its element must not become a filter that matches everything.
     if count_set(filter) > 1 || filter.has_text() {
-        return Err(ErrorCode::MalformedXML.into());
+        return Err(filter.invalid("must have one condition, or several inside And"));
     }
     let and = filter.child("And")?;
     let Some(and) =
@@ -260,7 +260,7 @@ fn parse_filter(filter: &Element) -> Result<Filter, S3Error> {
             && (child.name == "Tag" || child.name == SMALLER_THAN && count_set(and) == 1)
     };
     if and.has_text() || and.children.iter().any(is_ambiguous) {
-        return Err(ErrorCode::MalformedXML.into());
+        return Err(and.invalid("has text, an empty Tag or an ObjectSizeLessThan of 0; remove it"));
     }
     parse_conditions(and)
 }
@@ -310,13 +310,14 @@ fn parse_expiration(element: &Element) -> Result<Expiration, S3Error> {
         (Some(days), None, None | Some(false)) => Ok(Expiration::Days(days)),
         (None, Some(date), None | Some(false)) => Ok(Expiration::Date(date)),
         (None, None, Some(is_enabled)) => Ok(Expiration::DeleteMarker(is_enabled)),
-        _ => Err(ErrorCode::MalformedXML.into()),
+        _ => Err(element.invalid("needs exactly one of Days, Date and ExpiredObjectDeleteMarker")),
     }
 }
 
 fn parse_date(element: &Element) -> Result<u64, S3Error> {
     let text = element.trimmed_text()?;
-    let date = parse_iso8601(text).ok_or(ErrorCode::MalformedXML)?;
+    let date = parse_iso8601(text)
+        .ok_or_else(|| element.invalid("must be a time such as 2040-01-31T00:00:00Z"))?;
     if !date.as_millis().is_multiple_of(DAY_MS) {
         let message = "'Date' must be at midnight GMT";
         return Err(S3Error::invalid_argument("Date", text, message));
@@ -333,7 +334,9 @@ fn parse_noncurrent(element: &Element) -> Result<NoncurrentExpiration, S3Error> 
         _ => parse_count(element, name),
     };
     match count(NEWER_VERSIONS)?.max(count(NEWER_VERSIONS_ALIAS)?) {
-        None if days.is_none() => Err(ErrorCode::MalformedXML.into()),
+        None if days.is_none() => {
+            Err(element.invalid("needs NoncurrentDays or NewerNoncurrentVersions"))
+        }
         keep => Ok(NoncurrentExpiration { days, keep }),
     }
 }
@@ -341,7 +344,7 @@ fn parse_noncurrent(element: &Element) -> Result<NoncurrentExpiration, S3Error> 
 /// Parses an action whose only child is a number of days.
 fn parse_days(action: &Element, name: &'static str) -> Result<u32, S3Error> {
     action.allow_only(&[name])?;
-    parse_count(action, name)?.ok_or_else(|| ErrorCode::MalformedXML.into())
+    parse_count(action, name)?.ok_or_else(|| action.invalid(&format!("needs {name}")))
 }
 
 /// Parses an optional child that must be a positive 32-bit integer.
@@ -369,7 +372,9 @@ fn parse_child<T: FromStr>(parent: &Element, name: &str) -> Result<Option<T>, S3
         child.trimmed_text()?
     };
     let value = value.to_ascii_lowercase().parse();
-    value.map(Some).map_err(|_| ErrorCode::MalformedXML.into())
+    value
+        .map(Some)
+        .map_err(|_| child.invalid("has the wrong type, or is out of range"))
 }
 
 /// Serializes the `GetBucketLifecycleConfiguration` response.

@@ -88,7 +88,7 @@ impl Element {
         let mut found = self.children.iter().filter(|child| child.name == name);
         match (found.next(), found.next()) {
             (child, None) => Ok(child),
-            (_, Some(_)) => Err(ErrorCode::MalformedXML.into()),
+            (_, Some(_)) => Err(self.invalid(&format!("has more than one {name}"))),
         }
     }
 
@@ -99,7 +99,7 @@ impl Element {
     /// `MalformedXML` unless there is exactly one.
     pub fn required_child(&self, name: &str) -> Result<&Element, S3Error> {
         self.child(name)?
-            .ok_or_else(|| ErrorCode::MalformedXML.into())
+            .ok_or_else(|| self.invalid(&format!("needs {name}")))
     }
 
     /// Returns the trimmed text of each child with this name.
@@ -116,7 +116,7 @@ impl Element {
             return Ok(false);
         };
         let flag = child.trimmed_text()?.to_ascii_lowercase().parse();
-        flag.map_err(|_| ErrorCode::MalformedXML.into())
+        flag.map_err(|_| child.invalid("must be true or false"))
     }
 
     /// Checks that every child has one of the given names.
@@ -125,15 +125,24 @@ impl Element {
     ///
     /// `MalformedXML` for any other child.
     pub fn allow_only(&self, names: &[&str]) -> Result<(), S3Error> {
-        if self
-            .children
-            .iter()
-            .all(|c| names.contains(&c.name.as_str()))
-        {
-            Ok(())
-        } else {
-            Err(ErrorCode::MalformedXML.into())
+        let mut children = self.children.iter();
+        match children.find(|child| !names.contains(&child.name.as_str())) {
+            None => Ok(()),
+            Some(other) => Err(self.invalid(&format!(
+                "cannot have {:.64}; its fields are {}",
+                other.name,
+                names.join(", ")
+            ))),
         }
+    }
+
+    /// Returns `MalformedXML`, with a sentence that consists of this element's name and `problem`.
+    /// The standard message would not help users who wrote JSON, which their client converted.
+    pub(crate) fn invalid(&self, problem: &str) -> S3Error {
+        S3Error::new(
+            ErrorCode::MalformedXML,
+            format!("{:.64} {problem}.", self.name),
+        )
     }
 }
 

@@ -107,7 +107,7 @@ fn parse_rule(element: &Element, role: &str) -> Result<ReplicationRule, S3Error>
     element.allow_only(&[basic.as_slice(), &options].concat())?;
     let mut rule = ReplicationRule {
         id: text_of(element, "ID")?.to_owned(),
-        enabled: parse_status(element)?.ok_or(ErrorCode::MalformedXML)?,
+        enabled: parse_status(element)?.ok_or_else(|| element.invalid("needs Status"))?,
         priority: match text_of(element, "Priority")?.trim() {
             "" => 0,
             text => text.parse().map_err(|_| {
@@ -238,7 +238,7 @@ fn parse_status(parent: &Element) -> Result<Option<bool>, S3Error> {
         "" => Ok(None),
         "Enabled" => Ok(Some(true)),
         "Disabled" => Ok(Some(false)),
-        _ => Err(ErrorCode::MalformedXML.into()),
+        _ => Err(parent.invalid("needs a Status of Enabled or Disabled")),
     }
 }
 
