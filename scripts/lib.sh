@@ -75,8 +75,8 @@ require_test_tools() {
 }
 
 require_disk_tools() {
-    require 'command -v mkfs.xfs && command -v strace && command -v mkfs.ext4' \
-        xfsprogs strace e2fsprogs
+    require 'command -v mkfs.xfs && command -v strace && command -v mkfs.ext4 && command -v mkfs.btrfs' \
+        xfsprogs strace e2fsprogs btrfs-progs
 }
 
 # Installs everything that the complete end-to-end suite needs.

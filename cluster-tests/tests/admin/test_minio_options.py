@@ -4,9 +4,10 @@ import json
 
 import pytest
 
-from harness import PASSWORD, SECRET, Server, assert_error
+from harness import PASSWORD, SECRET, Server, assert_error, wait_until
 from harness.cli import ALIAS, client
 from harness.iam import admin, assert_admin_error, new_user, policy, statement
+from harness.ports import free_port
 
 
 def test_ftp_flags_only_warn():
@@ -77,3 +78,36 @@ def test_files_from_windows_editors_are_read(tmp_path, encoding):
         rules = json.dumps({"Rules": [{"ID": "saved", "Status": "Enabled", "Expiration": {"Days": 9}}]})
         mc("ilm", "import", f"{ALIAS}/{bucket}", stdin=rules.encode(encoding))
         assert server.client().get_bucket_lifecycle_configuration(Bucket=bucket)["Rules"][0]["ID"] == "saved"
+
+
+def test_long_flags_may_have_one_dash():
+    console = f"127.0.0.1:{free_port()}"
+    flags = ["-console-address", console, "-idle-timeout=90s", "-quiet=false", "-ftp", "address=:8021"]
+    with Server(drives=1, flags=flags) as server:
+        wait_until("the banner is printed", lambda: f"http://{console}" in server.log.read_text())
+
+
+def test_variables_that_minio_ignores_only_warn():
+    foreign = ["MINIO_AUDIT_BUCKET", "MINIO_POLICY_NAME", "MINIO_KMS_BUCKET", "MINIO_IDENTITY_BUCKET"]
+    variables = dict.fromkeys(foreign, "trail") | {"MINIO_DOMAIN": "http://files.test,s3.test"}
+    with Server(drives=1, variables=variables) as server:
+        log = server.log.read_text()
+        assert all(f"{name} is ignored" in log for name in foreign) and "not a domain name" in log
+        for host, status in ("absent.s3.test", 404), ("absent.files.test", 403):
+            assert server.raw_request("GET", "/", headers={"host": host})[0] == status
+        for name in "MINIO_AUDIT_KAFKA_BROKERS", "MINIO_IAM_OPA_URL", "MINIO_API_ROOT_ACESS", "SARSEN_AUDIT_BUCKET":
+            server.variables = {name: "x"}
+            assert not server.passes_check(), name
+
+
+def test_hand_written_environment_and_setup_files_are_read(tmp_path):
+    setup, variables = tmp_path / "setup.yaml", tmp_path / "variables"
+    setup.write_text("# Büro\nbuckets: [{name: shared, anonymous: Download, versioning: Enabled}]", "latin-1")
+    lines = ["# Büro", "; old", "app.title=Büro", "export\tSARSEN_ROOT_USER = operator", f"MINIO_SETUP_FILE ='{setup}'"]
+    variables.write_text("\n".join(lines), "latin-1")
+    with Server(drives=1, variables={"MINIO_CONFIG_ENV_FILE": str(variables)}) as server:
+        wait_until("the bucket is public", lambda: server.raw_request("GET", "/shared")[0] == 200)
+        assert server.client(user="operator").get_bucket_versioning(Bucket="shared")["Status"] == "Enabled"
+        variables.write_text("SARSEN_ROOT_PASSWORD=Büro-passwort", "latin-1")
+        assert not server.passes_check()
+        assert "SARSEN_ROOT_PASSWORD: the text is not valid UTF-8" in (server.home / "check.log").read_text()

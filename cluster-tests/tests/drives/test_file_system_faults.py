@@ -67,8 +67,10 @@ def test_full_drive_is_skipped_until_space_is_freed():
 
 
 @pytest.mark.root
-def test_full_drives_accept_only_deletes():
-    with server_with_disks(4) as server, server:
+# ext3 has no fallocate, and Btrfs needs free space to overwrite a block.
+@pytest.mark.parametrize("make", ["mkfs.xfs -qf", "mkfs.ext3 -qF -m 0", "mkfs.btrfs -qf --mixed"])
+def test_full_drives_accept_only_deletes(make):
+    with server_with_disks(4, make=make) as server, server:
         s3 = server.client(**NO_RETRIES)
         bucket = server.bucket(s3)
         keys = store(s3, bucket, "before", 10)

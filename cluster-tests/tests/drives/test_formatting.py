@@ -2,12 +2,14 @@
 
 import contextlib
 import shutil
+import zlib
 
 import pytest
 
 import census
-from harness import KIB, MIB, Server, assert_equal, body
+from harness import KIB, MIB, Server, assert_equal, body, wait_until
 from harness.encryption import assert_start_fails, open_drives
+from harness.mounts import assert_readable, store
 
 
 def test_first_start_rejects_a_foreign_directory_and_writes_nothing():
@@ -119,12 +121,32 @@ def test_wide_set_stores_objects_of_one_mib_inline():
             assert_equal(found, {(census.INLINE, True)}, "location and validity of the shards")
 
 
+def test_directory_with_only_nas_and_file_system_entries_is_formatted():
+    server = Server(drives=1)
+    names = ["@eaDir/SYNO", "#recycle/desktop.ini", ".zfs/snapshot", ".@__thumb/a", "$RECYCLE.BIN/a", ".Trash-1000/a"]
+    files = [server.drives[0] / name for name in [*names, "Thumbs.db", "._.DS_Store", "aquota.user"]]
+    for file in files:
+        file.parent.mkdir(exist_ok=True)
+        file.write_text("kept")
+    with server:
+        assert server.client().list_buckets()["Buckets"] == []
+        assert {file.read_text() for file in files} == {"kept"}
+
+
 @pytest.mark.slow
-def test_file_system_without_fallocate_is_named():
-    with contextlib.ExitStack() as stack:
-        server = stack.push(Server(drives=1))
-        server.limits = ["strace", "-D", "-f", "--seccomp-bpf", "-o", "/dev/null", "-e", "trace=fallocate"]
-        server.limits += ["-e", "inject=fallocate:error=EOPNOTSUPP"]
-        with pytest.raises(AssertionError, match="does not support fallocate"):
-            server.start()
-        assert not any(server.drives[0].iterdir())
+@pytest.mark.parametrize("result", ["error=EOPNOTSUPP", "retval=0"], ids=["missing", "without-effect"])
+def test_space_is_reserved_without_a_working_fallocate(result):
+    server = Server(drives=1)
+    server.limits = ["strace", "-D", "-f", "--seccomp-bpf", "-o", "/dev/null", "-e", "trace=fallocate"]
+    server.limits += ["-e", f"inject=fallocate:{result}"]
+    with server:
+        bucket, index = server.bucket(), server.drives[0] / "index"
+        keys = store(server.client(), bucket, "key")
+        reserve = index / "reserve"
+        wait_until("the reserve exists", lambda: reserve.exists() and reserve.stat().st_size >= 4 * MIB)
+        server.kill()
+        for file in [reserve, *index.glob("log/*.log")]:
+            assert file.stat().st_blocks * 512 >= file.stat().st_size >= 2 * MIB, file
+        assert len(zlib.compress(reserve.read_bytes())) >= reserve.stat().st_size
+        server.start()
+        assert_readable(server.client(), bucket, keys, "after a kill")

@@ -2,6 +2,7 @@
 
 import http.client
 import os
+import shutil
 import signal
 import ssl
 import subprocess
@@ -227,3 +228,27 @@ def test_chain_is_served_whole_without_a_line_break_between_its_certificates(mar
         assert verified_certificate(server, "s3.test", strict=False, cafile=root)["subjectAltName"] == (
             ("DNS", "s3.test"),
         )
+
+
+def test_unusable_pairs_in_subdirectories_are_skipped_and_the_banner_names_the_host():
+    server = TlsServer(drives=1)
+    home = server.home / "certs"
+    root = create_ca(home)
+    issue_certificate(home, "leaf", "subjectAltName=DNS:*.s3.test,DNS:s3.test")
+    for directory, certificate, key in (".", "leaf", "leaf"), ("previous", "own", None), ("mixed", "own", "leaf"):
+        (home / directory).mkdir(exist_ok=True)
+        shutil.copy(home / f"{certificate}.crt", home / directory / "public.crt")
+        if key:
+            shutil.copy(home / f"{key}.key", home / directory / "private.key")
+    server.flags = ["--certs-dir", home]
+    with server:
+        assert verified_certificate(server, "s3.test", strict=False, cafile=root)
+        example = f"alias set mystore https://s3.test:{server.port} "
+        wait_until("the banner is printed", lambda: example in server.log.read_text())
+        log = server.log.read_text()
+        assert log.count("skipping the certificate") == 2 and "previous/private.key" in log
+
+
+def test_short_rsa_key_is_named(tmp_path):
+    openssl(tmp_path, "req -x509 -newkey rsa:1024 -nodes -days 2 -subj /CN=a -keyout private.key -out public.crt")
+    assert_certs_fails("1024 bits is too short", tmp_path, "check .")
