@@ -217,6 +217,31 @@ async fn multipart_upload_is_aborted_if_parts_do_not_match_the_etag() {
 }
 
 #[tokio::test]
+async fn large_version_is_split_only_after_the_server_rejects_its_size() {
+    let too_large = response(400, "", "<Error><Code>EntityTooLarge</Code></Error>");
+    for rejection in [too_large, response(413, "", "")] {
+        let (client, requests) = serve(vec![rejection, response(403, "", "")]).await;
+        let version = ForeignVersion {
+            id: NULL_VERSION.to_owned(),
+            size: 6 << 30,
+            ..ForeignVersion::default()
+        };
+        let key = RemoteKey {
+            client: &client,
+            bucket: "b",
+            key: "k",
+        };
+        let endless = || stream::repeat(Bytes::from(vec![0; 1 << 20])).map(Ok);
+        let read: &ReadRange<'_> = &|_| async move { Ok(endless().boxed()) }.boxed();
+        let error = key.put_version(&version, read).await.unwrap_err();
+        assert_eq!(error.status(), Some(403), "{error}");
+        let requests = requests.lock();
+        assert!(requests[0].starts_with("PUT /b/k?") && requests[0].contains("6442450944"));
+        assert!(requests[1].starts_with("POST /b/k?") && requests[1].contains("uploads"));
+    }
+}
+
+#[tokio::test]
 async fn repeated_version_is_a_success() {
     let (client, requests) = serve(vec![response(412, "", "")]).await;
     let version = ForeignVersion {
