@@ -1,5 +1,7 @@
 """The client removes and overwrites only what was requested, and exits with 0 only on full success."""
 
+import base64
+import hashlib
 import io
 import os
 import select
@@ -328,7 +330,9 @@ def test_removal_by_age_warns_that_minio_ignores_its_condition(server):
         s3.create_bucket(Bucket="aged")
         for key in "ab":
             s3.put_object(Bucket="aged", Key=key)
-        s3.delete_objects(Bucket="aged", Delete={"Objects": [{"Key": "a", "ETag": '"other"'}]})
+        document = b'<Delete><Object><Key>a</Key><ETag>"other"</ETag></Object></Delete>'
+        md5 = base64.b64encode(hashlib.md5(document).digest()).decode()
+        minio.signed_request("POST", "/aged", document, query="delete=", headers={"content-md5": md5})
         assert_equal(s3.list_objects_v2(Bucket="aged")["KeyCount"], 1, "MinIO ignores the ETag")
         code, _, stderr = sites.run("rm", "--recursive", "--force", "--older-than", "0s", "minio/aged")
         assert_equal((code, stderr.count("is unavailable"), s3.list_objects_v2(Bucket="aged")["KeyCount"]), (0, 1, 0))

@@ -12,6 +12,7 @@ from botocore.exceptions import ClientError
 
 from harness import BINARY, MIB, PASSWORD, ROOT, SECRET, USER, Server, assert_equal, free_port, wait_until
 from harness.advisor import findings
+from harness.cluster.lab import Lab
 from harness.gateway import Gateway, with_console
 from harness.iam import admin, create_link, new_service_account, new_user, policy, statement
 from harness.identity_providers import unsigned_sts
@@ -202,3 +203,16 @@ def test_run_script_restarts_a_read_only_site(role, tmp_path):
             assert "first-bucket" in sites("ls", "a")
         finally:
             run("--demo")
+
+
+@pytest.mark.slow
+def test_replaced_cluster_passes_the_gates_of_a_rolling_restart():
+    with Lab(3, 1) as lab, Server(1) as new:
+        nodes = lab.start().nodes
+        sites = Sites(a=nodes[0], b=new)
+        follow(sites)
+        promote(nodes[0], sites)
+        code, output, stderr = sites.run("admin", "service", "restart", "--wait", "a", seconds=300)
+        assert code == 0, (output, stderr)
+        for node in nodes:
+            assert_equal((node.log.read_text().count("S3 API: ready"), probe(node, "ready")), (2, 503))
