@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use auth::{Caller, Grants, MinioPolicy, RightsChange, built_in};
+use auth::{Caller, Grants, MinioPolicy, RightsChange, built_in, wildcard_match};
 use s3_client::{S3Client, str_field};
 use serde_json::Value;
 
@@ -212,13 +212,17 @@ pub(super) fn describe_holder(holder: &Setting) -> String {
 
 /// Describes rights, and groups those with the same resources.
 pub(super) fn describe(rights: &BTreeMap<&str, BTreeSet<String>>) -> String {
-    let mut by_resources = BTreeMap::<_, Vec<&str>>::new();
+    let mut by_resources = BTreeMap::<Vec<&str>, Vec<&str>>::new();
     for (label, resources) in rights {
-        by_resources.entry(resources).or_default().push(*label);
+        let is_widest = |inner: &&String| {
+            let mut others = resources.iter().filter(|outer| outer != inner);
+            !others.any(|outer| wildcard_match(outer, inner) && !wildcard_match(inner, outer))
+        };
+        let widest = Vec::from_iter(resources.iter().filter(is_widest).map(String::as_str));
+        by_resources.entry(widest).or_default().push(*label);
     }
     let phrases = by_resources.into_iter().map(|(resources, labels)| {
-        let named = resources.iter().take(RESOURCES_NAMED_MAX);
-        let mut named = Vec::from_iter(named.map(String::as_str));
+        let mut named = Vec::from_iter(resources.iter().copied().take(RESOURCES_NAMED_MAX));
         named.extend((resources.len() > RESOURCES_NAMED_MAX).then_some("others"));
         format!("{} on {}", labels.join(", "), named.join(", "))
     });

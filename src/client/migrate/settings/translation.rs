@@ -171,7 +171,7 @@ impl Translations {
             }
         }
         for (label, names) in unavoidable {
-            let message = format!("will lose {label}. No added action restores that safely");
+            let message = format!("will lose {label}. --add-implied-actions does not restore that");
             self.add_loss(FindingKind::Warning, names.join(", "), message);
         }
     }

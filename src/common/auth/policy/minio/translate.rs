@@ -203,6 +203,12 @@ impl MinioPolicy {
                 }))
             };
             let [mut allowed, mut denied] = [false, true].map(existing);
+            for (addition, actions) in &additions {
+                let is_related = actions.iter().any(|it| action.denied_with().contains(it));
+                if addition.purpose == Purpose::Denial && is_related {
+                    denied.push(addition.clause.clone());
+                }
+            }
             for (rule, removed) in self.rules.iter().zip(removed) {
                 let (purpose, existing) = if rule.is_deny() {
                     (Purpose::Denial, &mut denied)
@@ -360,4 +366,43 @@ impl Addition {
 
 fn join_names(actions: &[Action]) -> String {
     Vec::from_iter(actions.iter().map(|action| action.as_str())).join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Caller, Grants};
+
+    /// The packaged MinIO evaluates `NotAction`, but cannot export it for an end-to-end test.
+    #[test]
+    fn not_action_excludes_the_versions_that_it_did_on_minio() {
+        let rule = |effect: &str, element: &str, action: &str| json!({ "Effect": effect, element: [action], "Resource": ["arn:aws:s3:::*"] });
+        let parse = |text: &str| MinioPolicy::for_identity(text).unwrap();
+        let compare = |minio: &MinioPolicy, sarsen: &MinioPolicy| {
+            let [before, after] = [minio, sarsen].map(|policy| Grants {
+                policies: vec![policy],
+                ..Grants::default()
+            });
+            before.compare(&after, &Caller::External)
+        };
+        let translate =
+            |policy: &MinioPolicy, adds| parse(&policy.translate(adds).unwrap().document.unwrap());
+
+        let rules = [rule("Allow", "NotAction", "s3:DeleteObject")];
+        let policy = parse(&json!({ "Statement": rules }).to_string());
+        let gained = compare(&policy, &policy).gained;
+        assert!(gained.contains_key("s3:DeleteObjectVersion"));
+        let restricted = translate(&policy, false);
+        assert!(compare(&policy, &restricted).gained.is_empty());
+
+        let rules = [
+            rule("Allow", "Action", "s3:*"),
+            rule("Deny", "NotAction", "s3:GetObject"),
+        ];
+        let policy = parse(&json!({ "Statement": rules }).to_string());
+        let lost = compare(&policy, &policy).lost;
+        assert!(lost.contains_key("s3:GetObjectVersion"));
+        let change = compare(&policy, &translate(&policy, true));
+        assert!(change.gained.is_empty() && !change.lost.contains_key("s3:GetObjectVersion"));
+    }
 }
