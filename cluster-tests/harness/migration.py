@@ -3,6 +3,7 @@
 import datetime
 import hashlib
 import json
+import re
 import uuid
 
 from harness import PASSWORD, SECRET, USER, assert_equal, body
@@ -10,6 +11,7 @@ from harness.cli import Client
 from harness.multipart import PART, complete_upload, create_upload, upload_parts
 
 STATE_BUCKET = "sarsen-migration"
+ADD_IMPLIED = "--add-implied-actions"
 UNTIL = datetime.datetime.now(datetime.UTC).replace(microsecond=0) + datetime.timedelta(days=2)
 ODD_KEYS = ["dir/", "dir/x", "a b+c%41&d=e?f#g", "ünï/çödé/✓", "tab\tand<xml>'\"", "glob[*]/\\?", "dir-1", "dir.2"]
 READ_PLAIN = {
@@ -42,7 +44,9 @@ class Migration(Client):
             for it in records
             if it.get("type") not in ("progress", "summary")
         ]
-        assert got == code, f"exit code {got}\n" + "\n".join([*findings[:30], stderr[-500:]])
+        assert got == code, f"exit code {got}\n" + "\n".join(
+            [*sorted(findings, key=lambda it: it.startswith("warning"))[:30], stderr[-500:]]
+        )
         assert SECRET.encode() not in output and PASSWORD.encode() not in output
         return next((it for it in records if it.get("type") == "summary"), None), findings
 
@@ -60,6 +64,11 @@ def changes(summary):
 
 def assert_found(findings, *parts):
     assert any(all(part in line for part in parts) for line in findings), f"{parts} not in {findings}"
+
+
+def without_rights(findings):
+    """Omits the warnings about policies that work differently on MinIO."""
+    return [it for it in findings if not re.match("warning: .*: (to work as on MinIO|will lose)", it)]
 
 
 def assert_same(got, want):

@@ -13,6 +13,7 @@ from harness.admin_api import admin_request
 from harness.events import Receiver
 from harness.lifecycle import put_rules, rule
 from harness.migration import (
+    ADD_IMPLIED,
     Migration,
     assert_found,
     assert_same,
@@ -164,7 +165,7 @@ def test_rollback_returns_histories_locks_settings_and_users(is_empty):
         forward, back, s3 = Migration(old, new), Migration(new, old), new.client()
         populate(back if is_empty else forward)
         if not is_empty:
-            forward.migrate()
+            forward.migrate(ADD_IMPLIED)
         bad = next(it[1] for it in list_versions(new, "history") if it[0] == "doc")
         s3.delete_object(Bucket="history", Key="doc", VersionId=bad)
         s3.put_object(Bucket="plain", Key="dir-1", Body=b"other")
@@ -204,7 +205,7 @@ def test_move_keeps_locked_keys_and_sends_no_events():
             before = inventory(old)
             s3.put_object(Bucket="plain", Key="hiding")
             assert_found(migration.migrate("--move", code=1)[1], "--accept-only-copy")
-            _, findings = migration.migrate(*MOVE)
+            _, findings = migration.migrate(*MOVE, ADD_IMPLIED)
             assert_found(findings, "bucket locked", "3 locked keys")
             assert_equal([len(list_versions(old, name)) for name in ("plain", "history", "locked")], [0, 0, 3])
             for alias in "old", "new":

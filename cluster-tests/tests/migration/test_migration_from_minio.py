@@ -10,6 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 from harness import MIB, SECRET, Server, assert_equal, assert_error, body, wait_until
 from harness.ldap import ANN, STAFF, LdapServer, ldap_login
 from harness.migration import (
+    ADD_IMPLIED,
     Migration,
     assert_found,
     assert_same,
@@ -18,6 +19,7 @@ from harness.migration import (
     put_foreign,
     put_multipart,
     set_versioning,
+    without_rights,
 )
 from harness.minio import KMS_KEY_NAME, NEEDS_MINIO, Minio
 from harness.multipart import PART
@@ -82,15 +84,16 @@ def test_interrupted_migration_ends_with_equal_listings_bytes_and_credentials():
         fill_bulk(old)
         files = stored_files(old)
 
-        forecast, findings = migration.migrate("--check")
-        assert_equal((findings, bucket_names(new)), ([], set()))
+        forecast, findings = migration.migrate("--check", ADD_IMPLIED)
+        assert_found(findings, "warning: compression", "will grow by")
+        assert_equal((len(without_rights(findings)), bucket_names(new)), (1, set()))
         interrupt(migration, lambda it: it["bytesCopied"] > MIB, "--limit-download", "2MiB")
         wait_until("a multipart upload was interrupted", lambda: has_uploads(new))
         interrupt(migration, lambda it: it["versionsCopied"] > 100, "--limit-download", "6MiB")
         migration.assert_fails("swapped", "migrate", "--overwrite", "new", "old")
-        summary, findings = migration.migrate("--verify-bytes")
+        summary, findings = migration.migrate("--verify-bytes", ADD_IMPLIED)
         assert 0 < summary["versionsCopied"] < forecast["versionsToCopy"] - 100, summary
-        assert_equal(findings, [])
+        assert_equal(without_rights(findings), [])
         assert_same(stored_files(old), files)
         check_result(migration)
         assert_equal(new.client().head_object(Bucket="bulk", Key="reduced")["StorageClass"], "REDUCED_REDUNDANCY")
@@ -105,7 +108,7 @@ def test_later_passes_copy_differences_and_keep_the_targets_own_data():
     with Minio(kms=True) as old, Server(1) as new:
         migration = Migration(old, new)
         populate(migration)
-        migration.migrate()
+        migration.migrate(ADD_IMPLIED)
         check_later_pass(migration)
         check_after_cutover(migration)
         check_emptied_source(migration)
@@ -200,7 +203,7 @@ def test_ldap_policies_and_access_keys_carry_over(tmp_path):
             migration("idp", "ldap", "policy", "attach", "old", "writeonly", "--group", STAFF)
             key = ("--access-key", "bob-key", "--secret-key", SECRET)
             migration("idp", "ldap", "accesskey", "create", "old", "bob", *key)
-            assert_equal(migration.migrate()[1], [])
+            assert_equal(without_rights(migration.migrate(ADD_IMPLIED)[1]), [])
             ann, bob = new.client(**ldap_login(new, "ann")), new.client(SECRET, "bob-key")
             ann.list_objects_v2(Bucket=bucket)
             assert_error("AccessDenied", bob.list_objects_v2, Bucket=bucket)
@@ -240,7 +243,7 @@ def test_rejected_restrictions_leave_no_wider_access(tmp_path):
         for user, policies in users.items():
             migration("admin", "user", "add", "old", user, SECRET)
             migration("admin", "policy", "attach", "old", *policies, "--user", user)
-        migration.migrate()
+        migration.migrate(ADD_IMPLIED)
         assert_equal(statuses(), [200, 200, 200, 200])
 
         s3.put_bucket_policy(Bucket="data", Policy=policy({**bad_deny, "Principal": "*"}))
