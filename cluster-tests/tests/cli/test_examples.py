@@ -21,6 +21,7 @@ FILES = sorted((ROOT / "src/client/cli/help/examples").glob("*.txt"))
 EXPECTED_FAILURES = {
     "damage (revert|delete)": ("needs lost shards", "No lost or undecidable version"),
     "decommission start": ("needs two pools", "no such pool"),
+    "import (repeat|accept|free)": ("needs MinIO's drives", "not started on MinIO's drives"),
     "node drain": ("needs several nodes", "only node"),
     r"http://node\{": ("needs four hosts", "no drive URL has port"),
     r"(?m)sarsen\.bundle|admin update mystore$": ("needs a signed release", "No such file|No release URL"),

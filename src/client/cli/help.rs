@@ -52,7 +52,7 @@ const GROUPS: [(&str, &str, &str); 11] = [
     (
         "admin",
         "Maintenance",
-        "service update node jobs heal damage layout parity decommission rebalance",
+        "service update node jobs heal damage layout parity decommission rebalance import",
     ),
 ];
 

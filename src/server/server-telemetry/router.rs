@@ -43,6 +43,13 @@ pub trait MonitoredNode: Send + Sync + 'static {
     ) -> Result<(), ScrapeError>;
 }
 
+/// Returns whether [`Router`] responds to a request with metrics, and never passes it on.
+pub fn is_metrics_request(method: &Method, path: &str) -> bool {
+    matches!(*method, Method::GET | Method::HEAD)
+        && path.starts_with("/minio/")
+        && Section::parse(path).is_some()
+}
+
 /// Handles probes and metrics, and records request metrics for the inner service.
 pub struct Router<N, S> {
     node: Arc<N>,

@@ -10,6 +10,7 @@ mod fault_map;
 mod groups;
 mod heal;
 mod history;
+mod import;
 pub(crate) mod info;
 pub(super) mod jobs;
 pub(crate) mod key_info;
@@ -117,6 +118,9 @@ pub(crate) enum AdminCommand {
     /// Change the parity of stored objects.
     #[command(subcommand)]
     Parity(parity::ParityCommand),
+    /// Follow the import of the MinIO drives that the server was started on, and free them.
+    #[command(subcommand)]
+    Import(import::ImportCommand),
     /// List drive groups (MinIO's pools), or move all data off one.
     #[command(alias = "decom")]
     Decommission(drive_groups::DecommissionArgs),
@@ -170,6 +174,7 @@ impl AdminCommand {
             Self::Heal(heal) => heal.run(session).boxed_local().await,
             Self::Damage(command) => command.run(session).boxed_local().await,
             Self::Parity(command) => command.run(session).boxed_local().await,
+            Self::Import(command) => command.run(session).boxed_local().await,
             Self::Layout(command) => command.run(session).boxed_local().await,
             Self::Decommission(decommission) => decommission.run(session).boxed_local().await,
             Self::Rebalance(rebalance) => rebalance.run(session).boxed_local().await,

@@ -42,7 +42,7 @@ pub fn audit_joins(
 /// Accepts connections from other nodes: join handshakes at first, and RPC once the CA is loaded.
 pub struct PeerAcceptor {
     /// This node's number in the drive arguments, which may differ from its permanent ID.
-    pub(crate) configured_id: NodeId,
+    pub configured_id: NodeId,
     pub(crate) start: StartId,
     join_tls: Arc<ServerConfig>,
     join_log: Arc<JoinLog>,
