@@ -6,7 +6,7 @@ import pytest
 
 from harness import PASSWORD, SECRET, Server, assert_error, wait_until
 from harness.cli import ALIAS, client
-from harness.iam import admin, assert_admin_error, new_user, policy, statement
+from harness.iam import admin, assert_admin_error, grant, new_user, policy, statement
 from harness.ports import free_port
 
 
@@ -93,7 +93,9 @@ def test_variables_that_minio_ignores_only_warn():
     with Server(drives=1, variables=variables) as server:
         log = server.log.read_text()
         assert all(f"{name} is ignored" in log for name in foreign) and "not a domain name" in log
-        for host, status in ("absent.s3.test", 404), ("absent.files.test", 403):
+        bucket = server.bucket()
+        grant(server, bucket, {"Principal": "*"})
+        for host, status in (f"{bucket}.s3.test", 200), (f"{bucket}.files.test", 403):
             assert server.raw_request("GET", "/", headers={"host": host})[0] == status
         for name in "MINIO_AUDIT_KAFKA_BROKERS", "MINIO_IAM_OPA_URL", "MINIO_API_ROOT_ACESS", "SARSEN_AUDIT_BUCKET":
             server.variables = {name: "x"}
@@ -104,7 +106,7 @@ def test_hand_written_environment_and_setup_files_are_read(tmp_path):
     setup, variables = tmp_path / "setup.yaml", tmp_path / "variables"
     setup.write_text("# Büro\nbuckets: [{name: shared, anonymous: Download, versioning: Enabled}]", "latin-1")
     lines = ["# Büro", "; old", "app.title=Büro", "export\tSARSEN_ROOT_USER = operator", f"MINIO_SETUP_FILE ='{setup}'"]
-    variables.write_text("\n".join(lines), "latin-1")
+    variables.write_text("\r".join(lines), "latin-1")
     with Server(drives=1, variables={"MINIO_CONFIG_ENV_FILE": str(variables)}) as server:
         wait_until("the bucket is public", lambda: server.raw_request("GET", "/shared")[0] == 200)
         assert server.client(user="operator").get_bucket_versioning(Bucket="shared")["Status"] == "Enabled"

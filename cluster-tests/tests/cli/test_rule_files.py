@@ -44,6 +44,7 @@ def test_cors_rules_may_be_json(server):
         ({}, "no `CORSRules`"),
     ]:
         mc.assert_fails(cause, "cors", "set", path, "-", stdin=json.dumps(document).encode())
+    mc.assert_fails("not valid JSON", "cors", "set", path, "-", stdin=b"// rules\n[]")
 
 
 def test_website_in_json_is_refused_with_the_required_format(server):

@@ -96,9 +96,9 @@ def test_repeated_key_does_not_hide_a_deny(server, tmp_path, template):
     mc.assert_fails("duplicate field", "admin", "user", "svcacct", "add", ALIAS, owner, "--policy", file)
 
 
-@pytest.mark.parametrize("kind", [pytest.param(Minio, marks=NEEDS_MINIO)])
-def test_policies_with_zone_offsets_migrate(kind):
-    with kind() as old, Server(drives=1) as new:
+@pytest.mark.parametrize("source", [pytest.param(Minio, marks=NEEDS_MINIO)])
+def test_policies_with_zone_offsets_migrate(source):
+    with source() as old, Server(drives=1) as new:
         bucket = old.bucket()
         old.client().put_object(Bucket=bucket, Key="k", Body=b"data")
         allow = statement("Allow", "s3:GetObject", f"{bucket}/*", Condition=until(in_minutes(30, -8)))
@@ -107,7 +107,7 @@ def test_policies_with_zone_offsets_migrate(kind):
         user = new_user(old, "timed")[0]
         mc = client(new)
         mc("alias", "set", "old", old.endpoint, USER, PASSWORD)
-        code, output, stderr = mc.run("migrate", "old", ALIAS)
+        code, output, stderr = mc.run("migrate", "--add-implied-actions", "old", ALIAS)
         assert code == 0, (output, stderr)
         assert new.raw_request("GET", f"/{bucket}/k")[0] == 200
         new.client().delete_bucket_policy(Bucket=bucket)

@@ -43,7 +43,9 @@ impl Environment for BTreeMap<String, String> {
 /// with an optional comment after it. The error is the number of the invalid line.
 pub(crate) fn parse_file(text: &str) -> Result<BTreeMap<String, String>, usize> {
     let mut variables = BTreeMap::new();
-    for (number, line) in (1..).zip(text.lines()) {
+    // With only carriage returns as line ends, a first comment would hide all variables.
+    let lines = text.lines().flat_map(|line| line.split('\r'));
+    for (number, line) in (1..).zip(lines) {
         let line = line.trim();
         if line.is_empty() || line.starts_with(['#', ';']) {
             continue;

@@ -53,7 +53,7 @@ impl CorsCommand {
         let (record, line) = match &self {
             Self::Set { file, .. } => {
                 let mut document = read_document(file)?;
-                if is_json(&document) {
+                if !is_xml(&document) {
                     document = cors_configuration(&parse_json(&document)?);
                 }
                 client
@@ -95,9 +95,9 @@ pub(super) fn read_document(file: &Path) -> Result<String, Error> {
     }
 }
 
-/// Returns whether a document starts as JSON does, and not as XML.
-pub(super) fn is_json(document: &str) -> bool {
-    document.trim_start().starts_with(['{', '['])
+/// Returns whether a document starts as XML does.
+pub(super) fn is_xml(document: &str) -> bool {
+    document.trim_start().starts_with('<')
 }
 
 /// Parses the JSON of the AWS CLI, or the bare list of AWS's console. The server validates the values.

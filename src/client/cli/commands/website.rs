@@ -8,7 +8,7 @@ use s3_client::ApiRequest;
 use s3_types::{RedirectTarget, WEBSITE_URL_HEADER, Website, parse_website, website_configuration};
 use serde_json::json;
 
-use super::cors::{is_json, read_document};
+use super::cors::{is_xml, read_document};
 use crate::error::Error;
 use crate::output::Output;
 use crate::session::Session;
@@ -60,8 +60,8 @@ impl WebsiteOptions {
     fn to_document(&self) -> Result<String, Error> {
         if let Some(file) = &self.file {
             let document = read_document(file)?;
-            if is_json(&document) {
-                let message = "the input is JSON, but XML is required; `website info --xml` prints an example";
+            if !is_xml(&document) {
+                let message = "XML is required, not JSON or other text; `website info --xml` prints an example";
                 return Err(Error::Usage(message.to_owned()));
             }
             return Ok(document);
