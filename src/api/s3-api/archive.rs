@@ -1,7 +1,6 @@
 //! MinIO's extensions for archives: extracting uploaded tar files, and reading inside ZIP objects
 //! (`docs/internals/requests.md`).
 
-mod s2;
 pub(crate) mod snowball;
 pub(crate) mod tar_entries;
 pub(crate) mod zip;

@@ -14,8 +14,6 @@ use tar::EntryType;
 use tokio::sync::mpsc;
 use types::ObjectKey;
 
-use super::s2::{self, S2Reader};
-
 /// Maximum number of entries.
 const ENTRIES_MAX: usize = 100_000;
 /// Maximum size of the uncompressed archive, in bytes.
@@ -187,7 +185,7 @@ fn decompress(archive: &[u8]) -> Result<Box<dyn Read + '_>, S3Error> {
                 .map_err(map_read_error)?;
             Box::new(decoder)
         }
-        _ if archive.starts_with(s2::MAGIC) => Box::new(S2Reader::new(archive)),
+        _ if archive.starts_with(support::S2_MAGIC) => Box::new(support::S2Reader::new(archive)),
         [b'B', b'Z', b'h', ..] => Box::new(Bzip2Streams(BzDecoder::new(archive), frames)),
         [0x04, 0x22, 0x4d, 0x18, ..] => Box::new(Lz4Frames(FrameDecoder::new(archive), frames)),
         _ => Box::new(archive),

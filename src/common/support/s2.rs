@@ -1,51 +1,56 @@
-//! Decodes framed Snappy and S2 streams, with which MinIO's Java and Go SDKs compress archives.
+//! Decodes framed Snappy and S2 streams, as in MinIO's compressed objects and its SDKs' archives.
 //!
 //! S2 extends Snappy with larger blocks and a copy operation that repeats the last offset.
 
 use std::io::{self, Cursor, Read};
 
-use s3_types::{ChecksumAlgorithm, Checksummer};
-
 /// The start of the chunk that identifies either format.
-pub(super) const MAGIC: &[u8] = b"\xff\x06\x00\x00";
+pub const S2_MAGIC: &[u8] = b"\xff\x06\x00\x00";
 /// Maximum size of a decoded block, in bytes.
 const BLOCK_LEN_MAX: usize = 4 << 20;
 
 /// Decodes a stream that is entirely in memory.
-pub(super) struct S2Reader<'a> {
+pub struct S2Reader<'a> {
     input: Input<'a>,
     block: Cursor<Vec<u8>>,
 }
 
 impl<'a> S2Reader<'a> {
-    pub(super) fn new(input: &'a [u8]) -> Self {
+    /// Creates a reader of the data that `input` encodes.
+    pub fn new(input: &'a [u8]) -> Self {
         Self {
             input: Input(input),
             block: Cursor::default(),
         }
     }
 
-    /// Returns the data of the next chunk, or `None` if it is invalid.
     fn decode_chunk(&mut self) -> Option<Vec<u8>> {
-        let kind = self.input.number(1)?;
-        let len = self.input.number(3)?;
-        let mut chunk = Input(self.input.take(len)?);
-        // The stream identifier, padding and the index have no data.
-        if kind >= 0x80 {
-            return Some(Vec::new());
-        }
-        let expected = chunk.take(4)?;
-        let block = match kind {
-            0 => decode_block(chunk)?,
-            1 => chunk.0.to_vec(),
-            _ => return None,
-        };
-        let mut crc = Checksummer::new(ChecksumAlgorithm::Crc32c);
-        crc.update(&block);
-        let crc = u32::from_be_bytes(crc.finish().as_bytes().try_into().ok()?);
-        let masked = crc.rotate_right(15).wrapping_add(0xa282_ead8);
-        (masked.to_le_bytes() == expected).then_some(block)
+        let len = s2_chunk_len(*self.input.0.first_chunk()?);
+        decode_s2_chunk(self.input.take(len)?)
     }
+}
+
+/// Returns the length of the chunk that starts with `header`, including those bytes.
+pub fn s2_chunk_len(header: [u8; 4]) -> usize {
+    header.len() + (u32::from_le_bytes(header) >> 8) as usize
+}
+
+/// Returns the data of one whole chunk, at most 4 MiB, or `None` if the chunk is invalid.
+pub fn decode_s2_chunk(chunk: &[u8]) -> Option<Vec<u8>> {
+    let ([kind, ..], chunk) = chunk.split_first_chunk::<4>()?;
+    // The stream identifier, padding and the index have no data.
+    if *kind >= 0x80 {
+        return Some(Vec::new());
+    }
+    let (expected, chunk) = chunk.split_first_chunk()?;
+    let block = match kind {
+        0 => decode_block(Input(chunk))?,
+        1 if chunk.len() <= BLOCK_LEN_MAX => chunk.to_vec(),
+        _ => return None,
+    };
+    let crc = crc_fast::crc32_iscsi(&block);
+    let masked = crc.rotate_right(15).wrapping_add(0xa282_ead8);
+    (masked.to_le_bytes() == *expected).then_some(block)
 }
 
 impl Read for S2Reader<'_> {
