@@ -1,13 +1,13 @@
 //! HTTP client for one server: request signing, region discovery and retries.
 
 use std::collections::BTreeMap;
-use std::io::{Write, stderr};
+use std::io::{self, Write, stderr};
 use std::sync::Arc;
 use std::time::{Duration, SystemTime};
 
 use auth::{AccessKey, PayloadHash, SecretKey, Signer};
 use bytes::{Bytes, BytesMut};
-use futures_util::{StreamExt, stream};
+use futures_util::{StreamExt, TryStreamExt, stream};
 use http::header::{AUTHORIZATION, CONTENT_LENGTH, HOST, USER_AGENT};
 use http::response::Parts;
 use http::uri::{Authority, Scheme};
@@ -28,6 +28,7 @@ use types::Timestamp;
 
 use crate::body::{ByteStream, RequestBody, response_stream};
 use crate::error::{ApiError, Error};
+use crate::handler::Handler;
 use crate::json_lines::JsonLines;
 use crate::request::{ApiRequest, ApiResponse, MAX_XML_LEN};
 use crate::resolver::{HostOverride, Resolver};
@@ -127,6 +128,8 @@ type HttpClient = Client<HttpsConnector<HttpConnector<Resolver>>, RequestBody>;
 pub struct S3Client {
     alias: String,
     client: HttpClient,
+    /// Replaces `client`.
+    pub(crate) handler: Option<Arc<dyn Handler>>,
     scheme: Scheme,
     authority: Authority,
     credential: Option<(AccessKey, SecretKey)>,
@@ -183,6 +186,7 @@ impl S3Client {
         Ok(Self {
             alias: endpoint.name.clone(),
             client: connection_pool(tls, resolver),
+            handler: None,
             scheme: url.scheme().cloned().unwrap_or(Scheme::HTTP),
             authority: authority.clone(),
             credential,
@@ -532,6 +536,10 @@ impl S3Client {
         body: RequestBody,
         read: Read,
     ) -> Result<Reply, (Error, bool)> {
+        if let Some(handler) = &self.handler {
+            let reply = call_handler(&**handler, request, read).await;
+            return reply.map_err(|error| (Error::Source(error), false));
+        }
         let exchange = async {
             let (head, incoming) = self.start(request, region, body).await?.into_parts();
             if read == Read::Buffered || !head.status.is_success() {
@@ -767,6 +775,23 @@ impl S3Client {
         let parts: Vec<_> = parts.into_iter().filter(|part| !part.is_empty()).collect();
         parts.join("/")
     }
+}
+
+async fn call_handler(
+    handler: &dyn Handler,
+    request: &ApiRequest,
+    read: Read,
+) -> io::Result<Reply> {
+    let (mut response, chunks) = handler.call(request).await;
+    if read == Read::Streamed {
+        let buffered = || stream::iter([Ok(response.body.clone())]).boxed();
+        let chunks = chunks.unwrap_or_else(buffered);
+        return Ok((response, Some(chunks)));
+    }
+    if let Some(chunks) = chunks {
+        response.body = chunks.try_collect::<BytesMut>().await?.freeze();
+    }
+    Ok((response, None))
 }
 
 fn connection_pool(tls: ClientConfig, resolver: Resolver) -> HttpClient {
