@@ -76,6 +76,12 @@ pub struct Options {
     pub verifies_bytes: bool,
     /// Whether to search MinIO's drives for the keys that it omits from listings.
     pub finds_hidden_keys: bool,
+    /// Whether data that does not match its ETag or checksum on the source is copied with a warning.
+    /// Otherwise its copy fails.
+    pub copies_mismatched_data: bool,
+    /// Whether the source reads the drives of a stopped MinIO. It then hides no keys, replicates no
+    /// deletions and enforces no locks.
+    pub source_is_stopped: bool,
     /// How many keys are processed concurrently.
     pub workers: NonZeroUsize,
     /// An earlier secret key of either alias, which may have encrypted the record of the migration.
@@ -98,6 +104,8 @@ impl Default for Options {
             buckets: BTreeSet::new(),
             verifies_bytes: false,
             finds_hidden_keys: true,
+            copies_mismatched_data: true,
+            source_is_stopped: false,
             workers: NonZeroUsize::MIN.saturating_add(31),
             previous_secret: None,
         }
@@ -190,6 +198,7 @@ impl Context {
         let mut copier = Copier::new(Arc::clone(&reporter), target_info.kind());
         copier.overrides_changes |= options.own_data == OwnData::Overwrite;
         copier.accepts_differences = options.accepts_differences;
+        copier.copies_mismatched_data = options.copies_mismatched_data;
         Self {
             source_id: source_id.to_owned(),
             source_kind,

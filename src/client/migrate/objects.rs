@@ -21,7 +21,7 @@ use types::Timestamp;
 use self::diff::{Delta, NANOS_PER_MILLI};
 use self::hidden::PatternBuilder;
 use self::listing::{KeyVersions, MergedListing, Versions, list_key};
-use self::release::{batch_share, is_locked};
+use self::release::batch_share;
 use crate::context::{Context, Mode, OwnData};
 use crate::history::{History, Hold, fingerprint};
 use crate::report::{FindingKind, Phase};
@@ -231,7 +231,7 @@ impl Bucket {
         tally.source_versions += source.len() as u64;
         tally.target_versions += target.len() as u64;
         tally.has_imports |= target.iter().any(|copy| copy.is_imported);
-        if moves && is_locked(source) {
+        if moves && self.is_locked(source) {
             tally.locked.0 += 1;
             tally.locked.1 += source.iter().map(|version| version.size).sum::<u64>();
         }
@@ -385,6 +385,7 @@ impl Walk {
         let mut listing = MergedListing::start((&context.source, &bucket.name), target, "").await?;
         let finds_hidden_keys = is_scan
             && context.options.finds_hidden_keys
+            && !context.options.source_is_stopped
             && context.source_kind == ServerKind::Minio;
         let mut patterns = PatternBuilder::default();
         while let Some(listed) = listing.next().await? {

@@ -519,6 +519,7 @@ async fn check_movable(
     let obstacle = if let Some(name) = buckets
         .iter()
         .find(|bucket| settings.source_replicates(bucket))
+        .filter(|_| !context.options.source_is_stopped)
     {
         format!(
             "the replication rules of `{name}` could delete its replicas too. Remove them first"

@@ -166,6 +166,7 @@ impl MigrateArgs {
             finds_hidden_keys: !self.skip_hidden_keys,
             workers: self.workers,
             previous_secret,
+            ..Options::default()
         }
     }
 }

@@ -29,20 +29,6 @@ pub(super) fn batch_share(versions: &[ListedVersion]) -> u64 {
         .sum()
 }
 
-/// Returns whether the listing shows a retention or legal hold that prevents a key's deletion.
-pub(super) fn is_locked(versions: &[ListedVersion]) -> bool {
-    let mut locks = versions
-        .iter()
-        .filter_map(|version| version.attributes.as_ref())
-        .map(|attributes| attributes.lock);
-    locks.any(|lock| {
-        lock.legal_hold == Some(true)
-            || lock
-                .retention
-                .is_some_and(|retention| retention.until > now())
-    })
-}
-
 impl Context {
     /// Waits until the target is healthy and has room, and returns the size of the next batch.
     pub(super) async fn next_batch_len(&self) -> Result<u64, Error> {
@@ -82,6 +68,21 @@ impl Context {
 }
 
 impl Bucket {
+    /// Returns whether the listing shows a retention or legal hold that prevents a key's deletion.
+    pub(super) fn is_locked(&self, versions: &[ListedVersion]) -> bool {
+        let mut locks = versions
+            .iter()
+            .filter_map(|version| version.attributes.as_ref())
+            .map(|attributes| attributes.lock);
+        !self.context.options.source_is_stopped
+            && locks.any(|lock| {
+                lock.legal_hold == Some(true)
+                    || lock
+                        .retention
+                        .is_some_and(|retention| retention.until > now())
+            })
+    }
+
     /// Deletes the listed `versions` of a key from the source, if the target has all of them. The
     /// verification reports a key that stays.
     pub(super) async fn release_key(
@@ -92,7 +93,7 @@ impl Bucket {
         let pair = self.context.pair(&self.name, key);
         let release = async {
             if versions.is_empty()
-                || is_locked(versions)
+                || self.is_locked(versions)
                 || !self.has_exact_copy(pair, versions).await?
             {
                 return Ok(());
@@ -162,7 +163,7 @@ impl Bucket {
 
     /// Reports a key that is still on the source after its move.
     pub(super) fn report_leftover(&self, key: &str, versions: &[ListedVersion]) {
-        if !versions.is_empty() && !is_locked(versions) {
+        if !versions.is_empty() && !self.is_locked(versions) {
             let message = "is still on the source, because no exact copy was confirmed. --verify-bytes \
                            also compares the data";
             self.report(FindingKind::Difference, (key, None), message);

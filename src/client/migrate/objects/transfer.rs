@@ -40,6 +40,8 @@ pub(crate) struct Copier {
     pub(crate) overrides_changes: bool,
     /// Whether tags and ETags that the target rejects are left out.
     pub(crate) accepts_differences: bool,
+    /// See [`Options::copies_mismatched_data`](crate::Options::copies_mismatched_data).
+    pub(crate) copies_mismatched_data: bool,
     supports_encryption: OnceCell<bool>,
 }
 
@@ -52,6 +54,7 @@ impl Copier {
             writes_replicas: is_minio,
             overrides_changes: is_minio,
             accepts_differences: false,
+            copies_mismatched_data: true,
             supports_encryption: OnceCell::new(),
         }
     }
@@ -213,7 +216,7 @@ impl KeyPair<'_> {
             result => return result,
         }
         match self.upload(&version, None).await {
-            Err(Error::ChecksumMismatch(_)) => {}
+            Err(Error::ChecksumMismatch(_)) if self.copier.copies_mismatched_data => {}
             result => return result,
         }
         // Some ETags only look like an MD5. The target then verifies the checksums of another read.
