@@ -41,7 +41,7 @@ class Request(NamedTuple):
     body: str = ""
     headers: dict | None = None
     # What root sends after the request has succeeded.
-    undo: "Request | None" = None
+    undo: Request | None = None
 
 
 def fill(server):
