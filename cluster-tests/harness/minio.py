@@ -51,7 +51,7 @@ class Minio(Server):
     def endpoint(self):
         return f"{'https' if self.ca_file else 'http'}://{self.address}"
 
-    def start(self):
+    def spawn(self):
         # MINIO_CI_CD allows drives on the root file system.
         variables = {
             "HOME": str(self.home),
@@ -66,6 +66,9 @@ class Minio(Server):
         with open(self.log, "ab") as log:
             command = [self.program, "server", *options, *self.drive_args]
             self.process = subprocess.Popen(command, stdout=log, stderr=log, env=variables)
+
+    def start(self):
+        self.spawn()
         wait_until("MinIO is ready", self.serves_admin_api, START_SECONDS)
         return self
 

@@ -37,3 +37,16 @@ check_cutover_and_change_new_store() {
     echo moved | sarsen pipe new/website/home.html
     sarsen rm new/website/index.html
 }
+
+# Leaves the drives of a real MinIO with one object.
+fill_and_stop_minio() {
+    export MINIO_ROOT_USER=operator MINIO_ROOT_PASSWORD=the-old-secret
+    MINIO_UPDATE=off MINIO_BROWSER=off minio server --address 127.0.0.1:9100 '/mnt/drive{1...4}' > old.log 2>&1 &
+    local pid=$!
+    export MC_HOST_seed=http://$MINIO_ROOT_USER:$MINIO_ROOT_PASSWORD@127.0.0.1:9100
+    eventually curl -fs http://127.0.0.1:9100/minio/health/cluster
+    eventually sarsen mb seed/photos
+    echo first | sarsen pipe seed/photos/a.jpg
+    kill $pid
+    wait $pid
+}

@@ -4,7 +4,8 @@ Conventions for a page:
 
 - `<!-- test: OPTIONS -->` begins a scenario, which lasts until the next one. Its `sh` blocks run in
   order in one shell, after the preludes, in an empty home directory. The option `server` starts the
-  server defined by SERVER first, `fresh` starts nothing, and `slow` marks the test as slow.
+  server defined by SERVER first, `fresh` starts nothing, `slow` marks the test as slow, and `minio`
+  needs that program.
 - `<!-- test-run: COMMANDS -->` runs hidden set-up or assertions at that position.
 - Ports 9000-9199 and the directories in SYSTEM_PATH are mapped to private ones.
 - `shell` blocks do not run; only their `sarsen` subcommands and flags are checked.
@@ -28,6 +29,7 @@ import pytest
 
 from harness import BINARY, CLOCK_ENV, ROOT, TOOLS
 from harness.logs import read_file, register_text
+from harness.minio import NEEDS_MINIO
 from harness.releases import next_binary
 
 README = ROOT / "README.md"
@@ -143,12 +145,13 @@ def list_scenarios():
         for number, (options, script) in enumerate((it for it in scenarios if it[1] and page.parent != ROOT), 1):
             markers = {"slow": "slow" in options, "next_release": "$NEXT_BINARY" in script}
             marks = [getattr(pytest.mark, name) for name, applies in markers.items() if applies]
+            marks += NEEDS_MINIO if "minio" in options else []
             yield pytest.param(options, script, marks=marks, id=f"{number}-{page.relative_to(ROOT)}")
 
 
 @pytest.mark.parametrize(("options", "script"), list(list_scenarios()))
 def test_commands_succeed(options, script, home):
-    assert set(options) <= {"server", "fresh", "slow"}
+    assert set(options) <= {"server", "fresh", "slow", "minio"}
     server = SERVER if "server" in options else ""
     if "$NEXT_BINARY" in script:
         (home / ".bin/next").symlink_to(next_binary())

@@ -34,7 +34,7 @@ persistence:
   # The size of each drive.
   size: 500Gi
   annotations: {}
-  # A claim to use as the drive, in standalone mode with one drive. It must not hold MinIO's data.
+  # A claim to use as the drive, in standalone mode with one drive. MinIO's data on it is imported.
   existingClaim: ""
   # Each pod has one more volume for its state directory, which holds the cluster secret.
   state:

@@ -60,10 +60,14 @@ pub fn run(command: Command, process: Process) -> Result<(), CommandError> {
         Command::Certs(certs) => tls::command::run(&certs)?,
         Command::Backup(contact, file) => Runtime::new()?.block_on(back_up(&contact, &file))?,
         Command::Restore(config, file, consent) => {
-            Runtime::new()?.block_on(recovery::restore(&config, &file, consent))?
+            let runtime = Runtime::new()?;
+            let (_, config) = runtime.block_on(startup::locate_drives(&config))?;
+            runtime.block_on(recovery::restore(&config, &file, consent))?
         }
         Command::Recover(config, recovery, consent) => {
-            Runtime::new()?.block_on(recovery::recover(&config, recovery, consent))?
+            let runtime = Runtime::new()?;
+            let (_, config) = runtime.block_on(startup::locate_drives(&config))?;
+            runtime.block_on(recovery::recover(&config, recovery, consent))?
         }
     };
     Ok(stdout().write_all(output.as_bytes())?)

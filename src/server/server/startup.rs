@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -10,6 +11,7 @@ use admin_api::{
 };
 use bulk::BulkService;
 use cluster_state::{ClusterState, Credential, JobCaller};
+use futures_util::FutureExt;
 use futures_util::future::join_all;
 use kms::Keyring;
 use maintenance::{Maintenance, MaintenanceConfigWatch};
@@ -31,6 +33,9 @@ use server_http::cors::Cors;
 use server_http::counters::Metrics;
 use server_http::listen::{AlpnHandler, Caller, HttpServer, Scheme, Service};
 use server_http::tls::Certificates;
+use server_import::{
+    DirectoryError, IMPORT_CALLER, ImportGate, Importer, create_data_dirs, use_data_dirs,
+};
 use server_node::bucket_usage::UsageSnapshot;
 use server_node::cluster::initial_buckets::{create_initial_buckets, watch_bucket_directories};
 use server_node::cluster::{
@@ -93,6 +98,12 @@ pub enum Error {
     /// This node could not open its drives or the cluster state, or join its cluster.
     #[error(transparent)]
     Cluster(#[from] ClusterError),
+    /// The node cannot keep its data beside MinIO's.
+    #[error(transparent)]
+    Directory(#[from] DirectoryError),
+    /// The node has prepared its empty drives like those of its peers, and must start again.
+    #[error("the other nodes keep their data in DRIVE/.sarsen-data")]
+    DataDirsCreated,
     /// The setup file is invalid. Only `--check` fails for this.
     #[error(transparent)]
     Setup(#[from] setup::Error),
@@ -140,6 +151,11 @@ pub(crate) fn serve(config: Config, process: &Arc<Process>) -> Result<(), Error>
         Ok(()) if control.should_restart() => Ok(process.restart()?),
         Err(Error::Cluster(error @ ClusterError::Detached)) => {
             tracing::warn!(%error, "restarting to look for the offline drives again");
+            log.drain();
+            Ok(process.restart()?)
+        }
+        Err(error @ Error::DataDirsCreated) => {
+            tracing::info!(reason = %error, "restarting to use the same directories");
             log.drain();
             Ok(process.restart()?)
         }
@@ -246,7 +262,7 @@ impl<S: Service> Ports<S> {
 }
 
 async fn run(
-    config: Config,
+    mut config: Config,
     control: &Arc<ServiceControl>,
     process: &Arc<Process>,
     log_buffer: Arc<LogBuffer>,
@@ -259,6 +275,8 @@ async fn run(
 
     // Start listening now: peers must be able to connect during startup.
     let mut ports = Ports::open(&config, process, &log_buffer, &interfaces).await?;
+    let nested_drives = use_data_dirs(&mut config, ports.acceptor.configured_id).await?;
+    create_data_dirs(&nested_drives).await?;
     let context = StartupContext {
         config: &config,
         control,
@@ -294,14 +312,10 @@ async fn run(
     server_node::metrics_sampler::spawn(&node, &ports.metrics);
     let backend = ClusterAdmin::new(&config, &node, &updater);
     let backend = Arc::new(backend);
+    let importer = new_importer(&config, &node, &backend, &ports.in_memory, nested_drives);
+    background.tasks.spawn(Arc::clone(&importer).run());
     background.tasks.spawn(Arc::clone(&backend).run_advisor());
-    let reprotect = server_node::reprotection::run(Arc::clone(&node), rate_tx.subscribe().into());
-    background.tasks.spawn(reprotect);
-    let drive_space = server_node::drive_space::run(Arc::clone(&node));
-    background.tasks.spawn(drive_space);
-    background
-        .tasks
-        .spawn(server_node::cluster::follow_arguments(Arc::clone(&node)));
+    spawn_layout_tasks(&node, rate_tx.subscribe().into(), &mut background.tasks);
     let bulk = bulk_service(&node, Arc::clone(&ports.in_memory));
     let api = ApiBuilder {
         bulk: Arc::clone(&bulk),
@@ -327,15 +341,14 @@ async fn run(
     let service = RequestLogger::new(config.trust.proxies.clone(), Arc::clone(&reloadable), sinks);
     tokio::spawn(reloadable.watch_settings());
     spawn_reporters(&node, ports.acceptor, started.previous_root.take());
-    let service = Arc::new(service);
+    let service = Arc::new(ImportGate::new(&importer, service));
     ports
         .website
         .open(&config, &node.cluster_state, &ports.metrics, &service);
-    let service = ports.console.open(&config, &node, ports.metrics, service);
+    let service = ports.console.open(&config, &node, &importer, ports.metrics, service);
     ports.startup_gate.open(service);
     background.tasks.spawn(bulk.run());
-    let connect = ports.in_memory;
-    let setup = setup_file::run(&config, &node, Arc::new(move || connect(Caller::LOCAL)));
+    let setup = apply_setup_file(&config, &node, &importer, ports.in_memory);
     background.tasks.spawn(setup);
     let generated_root = started.generated_root.take();
     let console = ports.console.addresses;
@@ -348,6 +361,7 @@ async fn run(
         console,
         websites,
     )?;
+    announce_readiness(importer, &mut background.tasks);
     if let Some(certificates) = ports.certificates {
         tokio::spawn(certificates.run_reload_loop(hangups));
     }
@@ -373,6 +387,56 @@ async fn run(
     Ok(())
 }
 
+/// Starts the tasks that react to offline, full and appended drives.
+fn spawn_layout_tasks(
+    node: &Arc<LocalNode>,
+    schedules: MaintenanceConfigWatch,
+    tasks: &mut JoinSet<()>,
+) {
+    tasks.spawn(server_node::reprotection::run(Arc::clone(node), schedules));
+    tasks.spawn(server_node::drive_space::run(Arc::clone(node)));
+    tasks.spawn(server_node::cluster::follow_arguments(Arc::clone(node)));
+}
+
+fn new_importer(
+    config: &Config,
+    node: &Arc<LocalNode>,
+    backend: &Arc<ClusterAdmin>,
+    connect: &InMemoryConnector,
+    nested_drives: Vec<PathBuf>,
+) -> Arc<Importer> {
+    let connect = Arc::clone(connect);
+    let connector = Arc::new(move || connect(IMPORT_CALLER));
+    let admin = Arc::<ClusterAdmin>::clone(backend);
+    Importer::new(config, node, admin, connector, nested_drives)
+}
+
+/// Keeps applying the setup file, once an import has ended.
+fn apply_setup_file(
+    config: &Config,
+    node: &Arc<LocalNode>,
+    importer: &Arc<Importer>,
+    connect: InMemoryConnector,
+) -> impl Future<Output = ()> + use<> {
+    let setup = setup_file::run(config, node, Arc::new(move || connect(Caller::LOCAL)));
+    Arc::clone(importer).wait_until_open().then(|()| setup)
+}
+
+/// Returns this node's number in the arguments, and `config` with the directories of its drives.
+pub(crate) async fn locate_drives(config: &Config) -> Result<(NodeId, Config), Error> {
+    let node = configured_id(config, &interfaces()).await?;
+    let mut config = config.clone();
+    use_data_dirs(&mut config, node).await?;
+    Ok((node, config))
+}
+
+async fn configured_id(config: &Config, interfaces: &[IpAddr]) -> Result<NodeId, Error> {
+    Ok(match config.nodes.len() {
+        ..2 => NodeId::new(SINGLE_NODE_ID),
+        _ => find_local_node(&config.nodes, &config.address, interfaces).await?,
+    })
+}
+
 /// Runs the steps of startup that change nothing. The server may be running meanwhile. Blocks.
 pub(crate) fn check(config: &Config) -> Result<(), Error> {
     logging::filter(&config.output.filter)?;
@@ -391,15 +455,8 @@ pub(crate) fn check(config: &Config) -> Result<(), Error> {
             Certificates::load(&config.tls, &interfaces)?.as_ref(),
         )?;
     }
-    let node = match config.nodes.len() {
-        ..2 => NodeId::new(SINGLE_NODE_ID),
-        _ => Runtime::new()?.block_on(find_local_node(
-            &config.nodes,
-            &config.address,
-            &interfaces,
-        ))?,
-    };
-    Ok(server_node::cluster::check_drives(config, node)?)
+    let (node, config) = Runtime::new()?.block_on(locate_drives(config))?;
+    Ok(server_node::cluster::check_drives(&config, node)?)
 }
 
 fn start_logging(config: &Config) -> Result<Arc<LogBuffer>, Error> {
@@ -556,18 +613,24 @@ async fn peer_acceptor(
     interfaces: &[IpAddr],
     auth_failures: &Arc<AuthFailures>,
 ) -> Result<Arc<PeerAcceptor>, Error> {
-    let configured_id = match config.nodes.len() {
-        ..2 => NodeId::new(SINGLE_NODE_ID),
-        _ => find_local_node(&config.nodes, &config.address, interfaces).await?,
-    };
-    Ok(PeerAcceptor::new(configured_id, Arc::clone(auth_failures))?)
+    let node = configured_id(config, interfaces).await?;
+    Ok(PeerAcceptor::new(node, Arc::clone(auth_failures))?)
 }
 
 async fn start_node(
     context: &StartupContext<'_>,
     acceptor: &Arc<PeerAcceptor>,
 ) -> Result<(StartedNode, Arc<Keyring>), Error> {
-    let started = server_node::cluster::start_node(context, acceptor).await?;
+    let started = match server_node::cluster::start_node(context, acceptor).await {
+        Err(error) if error.needs_data_dirs() => {
+            let drives = context.config.drives();
+            let local = drives.filter(|drive| drive.node == acceptor.configured_id);
+            let paths = Vec::from_iter(local.map(|drive| drive.path.clone()));
+            let is_created = server_import::adopt_data_dirs(&paths).await?;
+            return Err(if is_created { Error::DataDirsCreated } else { error.into() });
+        }
+        started => started?,
+    };
     store_format_level(&started).await;
     let keyring = open_keyring(context.config, &started).await;
     create_initial_buckets(&started).await;
@@ -911,7 +974,16 @@ fn announce(
         root_disabled: config.trust.root_disabled,
     };
     write_with_timeout(io::stdout(), render(config.output.banner, &info))?;
-    // Test fixtures written for MinIO's container wait for this exact text.
-    tracing::info!("S3 API: ready");
     Ok(())
+}
+
+/// Logs that clients are served, now or at the end of the import.
+fn announce_readiness(importer: Arc<Importer>, tasks: &mut JoinSet<()>) {
+    // Test fixtures written for MinIO's container wait for this exact text.
+    let log = || tracing::info!("S3 API: ready");
+    if importer.is_closed() {
+        tasks.spawn(importer.wait_until_open().map(move |()| log()));
+    } else {
+        log();
+    }
 }

@@ -21,6 +21,7 @@ use server_config::{Address, Config};
 use server_host::certs::trust::client_config;
 use server_http::counters::Metrics;
 use server_http::listen::{Caller, HttpServer, Service};
+use server_import::{ImportGate, Importer};
 use server_node::local_node::LocalNode;
 use server_node::reloadable::effective_config;
 use server_telemetry::log_buffer::LogBuffer;
@@ -41,7 +42,7 @@ const SESSION_KEY_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The console port.
 pub(crate) struct ConsoleListener {
-    gate: StartupGate<Console>,
+    gate: StartupGate<ImportGate<Console>>,
     /// Empty if the console is off.
     pub(crate) addresses: Vec<SocketAddr>,
 }
@@ -75,6 +76,7 @@ impl ConsoleListener {
         &self,
         config: &Config,
         node: &LocalNode,
+        importer: &Arc<Importer>,
         metrics: Arc<Metrics>,
         api: Arc<S>,
     ) -> BrowserSupport<Arc<S>> {
@@ -95,7 +97,8 @@ impl ConsoleListener {
                 assets: ASSETS,
                 metrics,
             };
-            self.gate.open(Console::new(options, backend));
+            let console = Console::new(options, backend);
+            self.gate.open(ImportGate::new(importer, console));
         }
         BrowserSupport::new(api, config.console.clone(), port)
     }

@@ -1,0 +1,367 @@
+"""`sarsen server` on the drives of a real MinIO. Run by `scripts/soak migration`."""
+
+import contextlib
+import datetime
+import json
+import os
+import shutil
+import time
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+from harness import KIB, MIB, PASSWORD, SECRET, USER, assert_equal, assert_error, body, layout, wait_until
+from harness.admin_api import admin_request
+from harness.advisor import findings, wait_for_findings
+from harness.drive_import import (
+    DATA_DIR,
+    admin_client,
+    backdate,
+    import_status,
+    minio_files,
+    subjects,
+    successor,
+    wait_for_result,
+    wait_for_status,
+)
+from harness.healing import wipe_drive
+from harness.migration import Migration, assert_same, inventory, populate, put_foreign, set_versioning
+from harness.minio import NEEDS_MINIO, Minio
+from harness.mounts import server_with_disks
+from harness.scenarios.migration import bucket_names, read_as
+
+pytestmark = NEEDS_MINIO
+
+BROWSER = {"Accept": "text/html"}
+
+
+@contextlib.contextmanager
+def swap(drives=4, **options):
+    """Yields a running MinIO, and a Sarsen for its drives."""
+    with Minio(drives, **options) as minio, successor(minio) as server:
+        yield minio, server
+
+
+def put(server, bucket, key, data=b"data", **options):
+    server.client().put_object(Bucket=bucket, Key=key, Body=data, **options)
+
+
+def read(server, bucket, key):
+    return server.client().get_object(Bucket=bucket, Key=key)["Body"].read()
+
+
+def fill(minio, count, size):
+    bucket = minio.bucket()
+    with ThreadPoolExecutor(4) as threads:
+        list(threads.map(lambda n: minio.signed_request("PUT", f"/{bucket}/{n % 5}/{n}", body(n, size)), range(count)))
+    return bucket
+
+
+def import_drives(minio, server, phase="complete"):
+    minio.stop()
+    backdate(minio.drives)
+    server.spawn()
+    return wait_for_result(server, phase)
+
+
+def assert_closed(server, bucket):
+    for path, status in (("live", 200), ("ready", 503), ("cluster", 503)):
+        assert_equal(server.raw_request("GET", f"/minio/health/{path}")[0], status, path)
+    for method, path in (
+        ("GET", "/"),
+        ("GET", f"/{bucket}"),
+        ("PUT", f"/{bucket}/k"),
+        ("POST", "/"),
+        ("GET", "/minio/admin/v3/list-users"),
+        ("PUT", "/minio/v2/metrics/cluster"),
+    ):
+        assert_equal(server.signed_request(method, path)[0], 503, f"{method} {path}")
+    assert "S3 API: ready" not in server.log.read_text()
+
+
+def assert_minio_refuses(minio):
+    minio.spawn()
+    deadline = time.monotonic() + 8
+    while time.monotonic() < deadline and minio.process.poll() is None:
+        with contextlib.suppress(OSError):
+            assert_equal(minio.signed_request("GET", "/")[0], 503, "MinIO on freed drives")
+        time.sleep(0.5)
+    minio.kill()
+
+
+@pytest.mark.parametrize("shape", [{"drives": 1}, {"drives": 4}, {"groups": (2, 4)}], ids=["one", "four", "pools"])
+def test_everything_arrives_and_minio_still_serves_its_unchanged_files(shape):
+    with swap(**shape, kms=True) as (minio, server):
+        migration = Migration(minio, server)
+        populate(migration)
+        migration("admin", "config", "set", "old", "api", "requests_max=77")
+        migration("admin", "config", "set", "old", "compression", "enable=on")
+        before = inventory(minio)
+        minio.stop()
+        files = minio_files(minio.drives)
+        assert server.passes_check() and not (minio.drives[0] / DATA_DIR).exists()
+        server.spawn()
+        status = wait_for_result(server)
+        assert_same(inventory(server), before)
+        for user in ("alice", "bob", "alice-key", "root-key"):
+            assert_equal(read_as(server, user), b"text", user)
+        assert "requests_max=77" in migration("admin", "config", "get", "new", "api")
+        assert any("compression" in subject for subject in subjects(status, "notes")), status
+        assert f"Versions found: {status['versions']}." in findings(server)["import-not-freed"]["message"]
+        assert all((drive / DATA_DIR / "sarsen.json").exists() for drive in minio.drives)
+        wait_until("readiness is logged", lambda: "S3 API: ready" in server.log.read_text())
+        server.stop()
+        assert minio_files(minio.drives) == files
+        assert_same(inventory(minio.start()), before)
+
+
+def test_finished_import_does_not_run_again_and_replaced_drives_stay_nested():
+    with swap() as (minio, server):
+        bucket, emptied = fill(minio, 3, KIB), minio.bucket()
+        minio.stop()
+        wipe_drive(minio.drives[0])
+        server.spawn()
+        assert f"drive {minio.drives[0]}" in subjects(wait_for_result(server), "notes")
+        s3 = server.client()
+        s3.delete_object(Bucket=bucket, Key="0/0")
+        s3.delete_bucket(Bucket=emptied)
+        put(server, bucket, "1/1", b"newer")
+        expected = inventory(server)
+        server.kill()
+        wipe_drive(minio.drives[1])
+        server.clear_log()
+        assert_same(inventory(server.start()), expected)
+        assert "importing" not in server.log.read_text()
+        wait_until("the drive is rebuilt", lambda: all(it["online"] for it in layout.drives(server).values()), 60)
+        wipe_drive(minio.drives[2])
+        wait_until("the running server uses the new disk", (minio.drives[2] / DATA_DIR / "sarsen.json").exists, 90)
+        for drive in minio.drives[:3]:
+            assert_equal(os.listdir(drive), [DATA_DIR])
+
+
+def test_explicit_data_directories_import_nothing_even_after_the_arguments_change():
+    with swap() as (minio, server):
+        fill(minio, 1, KIB)
+        server.drive_args = [drive / DATA_DIR for drive in minio.drives]
+        assert_equal((bucket_names(server.start()), import_status(server)["phase"]), (set(), "none"))
+        server.client().create_bucket(Bucket="own")
+        server.stop()
+        minio.stop()
+        server.drive_args = minio.drives
+        assert_equal((bucket_names(server.start()), import_status(server)["phase"]), ({"own"}, "none"))
+        admin_client(server).assert_fails("not started on MinIO's drives", "admin", "import", "free", "--yes", "new")
+
+
+@pytest.mark.parametrize("load", ["idle", "reads"])
+def test_running_minio_blocks_the_import_until_it_stops(load):
+    with swap() as (minio, server):
+        bucket = fill(minio, 2, KIB)
+        server.spawn()
+
+        def is_blocked(status):
+            assert status["phase"] == "importing", status
+            if load == "reads":
+                read(minio, bucket, "0/0")
+            return "MinIO is running" in status.get("blocker", "")
+
+        wait_for_status(server, "MinIO is noticed", is_blocked, 90)
+        assert_closed(server, bucket)
+        assert "MinIO is running" in server.log.read_text()
+        minio.client().delete_object(Bucket=bucket, Key="1/1")
+        put(minio, bucket, "late")
+        before = inventory(minio)
+        minio.stop()
+        wait_for_result(server)
+        assert_same(inventory(server), before)
+
+
+def test_import_shows_progress_and_resumes_after_kills():
+    with swap() as (minio, server):
+        bucket = fill(minio, 600, 200 * KIB)
+        before = inventory(minio)
+        minio.stop()
+        files, copied = minio_files(minio.drives), 0
+        for _ in range(2):
+            server.spawn()
+
+            def has_advanced(status, copied=copied):
+                progress = status.get("progress", {})
+                return "etaSeconds" in progress and progress["versions"] > copied
+
+            copied = wait_for_status(server, "the copy advances", has_advanced)["progress"]["versions"]
+            wait_until("the page has an ETA", lambda: b"ETA" in server.raw_request("GET", "/page", headers=BROWSER)[2])
+            assert 0 < server.metric("sarsen_import_remaining_versions") <= 600
+            assert_closed(server, bucket)
+            server.kill()
+        server.spawn()
+        assert_equal(wait_for_result(server)["versions"], 600)
+        assert "versions, " in server.log.read_text()
+        assert_same(inventory(server), before)
+        assert minio_files(minio.drives) == files
+
+
+def test_incomplete_import_serves_only_after_its_list_is_accepted(tmp_path):
+    with swap(kms=True) as (minio, server):
+        bucket = fill(minio, 2, MIB)
+        put(minio, bucket, "secret", ServerSideEncryption="AES256")
+        minio.stop()
+        for drive in minio.drives[:3]:
+            next(drive.glob(f"{bucket}/0/0/*/part.1")).write_bytes(b"damaged")
+        key = server.variables.pop("MINIO_KMS_SECRET_KEY")
+        (tmp_path / "setup.yaml").write_text("buckets: [{name: from-setup}]")
+        server.variables |= {"SARSEN_SETUP_FILE": str(tmp_path / "setup.yaml"), "MINIO_API_ROOT_ACCESS": "off"}
+        server.spawn()
+        first, sarsen = wait_for_result(server, "incomplete"), admin_client(server)
+        assert_equal(subjects(first), {f"{bucket}/0/0", f"{bucket}/secret"})
+        log = server.log.read_text()
+        assert log.index(f"{bucket}/secret") < log.index(f"{bucket}/0/0") and "from a running MinIO" in log
+        assert "setup file is applied" not in log
+        assert_closed(server, bucket)
+        assert_equal(server.metric("sarsen_import_missing"), 2)
+        assert "import-unfinished" in findings(server)
+        sarsen("alias", "set", "other", server.endpoint, USER, PASSWORD)
+        assert f"admin import accept other {first['listId']}" in sarsen("admin", "import", "status", "other")
+        sarsen.assert_fails("not finished", "admin", "import", "free", "--yes", "new")
+
+        server.kill()
+        server.variables |= {"MINIO_KMS_SECRET_KEY": key, "MINIO_API_ROOT_ACCESS": "on"}
+        server.spawn()
+        second = wait_for_status(server, "the key is used", lambda it: it["missing"]["count"] == 1)
+        sarsen.assert_fails("not the ID of the current list", "admin", "import", "accept", "new", first["listId"])
+        assert_closed(server, bucket)
+        sarsen("admin", "import", "accept", "new", second["listId"])
+        wait_until("the setup file is applied", lambda: server.is_ready() and "from-setup" in bucket_names(server))
+        assert_equal((read(server, bucket, "secret"), read(server, bucket, "1/1")), (b"data", body(1, MIB)))
+        assert_error("NoSuchKey", read, server, bucket, "0/0")
+
+        sarsen.assert_fails(f"--discard {second['listId']}", "admin", "import", "free", "--yes", "new")
+        sarsen("admin", "import", "free", "--yes", "--discard", second["listId"], "new")
+        assert f"Missing: {bucket}/0/0" in sarsen("admin", "import", "status", "new")
+
+
+def test_lifecycle_rules_wait_for_the_operator():
+    with swap(kms=True) as (minio, server):
+        bucket, s3 = minio.bucket(), minio.client()
+        set_versioning(s3, bucket, "Enabled")
+        old = datetime.datetime.now(datetime.UTC) - datetime.timedelta(days=30)
+        put_foreign(minio, bucket, "old", b"data", mtime=old.strftime("%Y-%m-%dT%H:%M:%SZ"))
+        put(minio, minio.bucket(), "secret", ServerSideEncryption="AES256")
+        Migration(minio, server)("ilm", "rule", "add", f"old/{bucket}", "--expire-days", "2")
+        del server.variables["MINIO_KMS_SECRET_KEY"]
+        server.variables["SARSEN_LIFECYCLE_DAY"] = "1s"
+        assert f"lifecycle of bucket {bucket}" in subjects(import_drives(minio, server, "incomplete"))
+        sarsen = admin_client(server)
+        assert_equal(sarsen.run("admin", "import", "repeat", "--apply-lifecycle", "new")[0], 1)
+        status = import_status(server)
+        assert_equal(subjects(status), {"bucket-2/secret"})
+        time.sleep(3)
+        [kinds] = admin_request(server, "GET", "jobs")["nodes"].values()
+        assert_equal(next(it for it in kinds if it["kind"] == "lifecycle")["counters"]["items"], 0)
+        sarsen("admin", "import", "accept", "new", status["listId"])
+        wait_until("the rule acts", lambda: "DeleteMarkers" in server.client().list_object_versions(Bucket=bucket), 60)
+
+
+def test_later_writes_of_minio_are_noticed_and_added_without_undoing_those_of_clients():
+    with swap() as (minio, server):
+        bucket, dropped, sarsen = fill(minio, 3, KIB), fill(minio, 1, KIB), admin_client(server)
+        import_drives(minio, server)
+        server.client().delete_object(Bucket=bucket, Key="0/0")
+        put(server, bucket, "1/1", b"from Sarsen")
+        sarsen("rb", "--force", f"new/{dropped}")
+        server.stop()
+        read(minio.start(), bucket, "0/0")
+        minio.stop()
+        assert_equal(import_status(server.start())["changedDrives"], [], "after reads")
+        server.stop()
+
+        put(minio.start(), bucket, "late", b"from MinIO")
+        Migration(minio, server)("admin", "user", "add", "old", "dave", SECRET)
+        minio.stop()
+        wait_for_findings(server.start(), "minio-has-written")
+        assert "sarsen admin import repeat" in server.log.read_text()
+        assert "sarsen admin import repeat" in sarsen.run("doctor", "new")[1].decode().replace("\n", " ")
+        sarsen.assert_fails("admin import repeat", "admin", "import", "free", "--yes", "new")
+        sarsen("admin", "import", "repeat", "new")
+        assert_equal((read(server, bucket, "late"), read(server, bucket, "1/1")), (b"from MinIO", b"from Sarsen"))
+        assert_error("NoSuchKey", read, server, bucket, "0/0")
+        assert dropped not in bucket_names(server) and "dave" in sarsen("admin", "user", "list", "new")
+        wait_until("the finding ends", lambda: "minio-has-written" not in findings(server))
+
+        put(minio.start(), bucket, "unwanted")
+        sarsen.assert_fails("MinIO is running", "admin", "import", "free", "--yes", "new")
+        minio.stop()
+        sarsen("admin", "import", "accept", "new", import_status(server)["listId"])
+        assert_equal(import_status(server)["changedDrives"], [])
+        assert_error("NoSuchKey", read, server, bucket, "unwanted")
+
+
+@pytest.mark.parametrize("drives", [1, 4])
+def test_free_deletes_only_minios_files_and_survives_a_kill(drives):
+    with swap(drives) as (minio, server):
+        bucket, sarsen = fill(minio, 200, 200 * KIB), admin_client(server)
+        before = inventory(minio)
+        minio.stop()
+        drive = minio.drives[0]
+        foreign = [drive / "notes.txt", drive / ".hidden/xl.meta", drive / bucket / "part.1", server.home / "xl.meta"]
+        for path in foreign:
+            path.parent.mkdir(exist_ok=True)
+            path.write_text("mine")
+        server.spawn()
+        wait_for_result(server)
+        (drive / bucket / "link").symlink_to(server.home)
+        sarsen.assert_fails("--yes", "admin", "import", "free", "new")
+        assert_equal(import_status(server)["phase"], "complete")
+        admin_request(server, "POST", "import/free")
+        server.kill()
+        wait_for_status(server.start(), "the files are freed", lambda it: it["phase"] == "freed")
+        assert_same(inventory(server), before)
+        assert bucket_names(server) == {bucket} and "import-not-freed" not in findings(server)
+        (drive / bucket / "link").unlink()
+        assert all(path.read_text() == "mine" for path in foreign)
+        markers = {drive / ".minio.sys/format.json" for drive in minio.drives}
+        assert_equal({path for path, digest in minio_files(minio.drives).items() if digest}, {*markers, *foreign[:3]})
+        server.stop()
+        assert_minio_refuses(minio)
+        assert all(json.loads(path.read_text())["format"] == "freed-by-sarsen" for path in markers)
+        assert_same(inventory(server.start()), before)
+
+
+def test_state_directory_inside_a_bucket_is_refused():
+    with swap(1) as (minio, server):
+        minio.stop()
+        server.variables["SARSEN_STATE_DIR"] = str(minio.drives[0] / "state")
+        server.spawn()
+        assert server.process.wait(30) != 0 and "set SARSEN_STATE_DIR" in server.log.read_text()
+        assert_equal(os.listdir(minio.drives[0]), [".minio.sys"])
+
+
+@pytest.mark.root
+def test_copy_that_does_not_fit_is_refused_and_a_move_survives_kills():
+    with server_with_disks(4, size="400M") as disks:
+        minio = Minio()
+        minio.drives = minio.drive_args = disks.drives
+        with minio, successor(minio) as server:
+            bucket, s3, number = minio.bucket(), minio.client(request_checksum_calculation="when_required"), 0
+            set_versioning(s3, bucket, "Enabled")
+            while (usage := shutil.disk_usage(disks.drives[0])).used < 0.7 * usage.total:
+                number += 1
+                s3.put_object(Bucket=bucket, Key=f"k{number // 2}", Body=body(number, 4 * MIB))
+            before = inventory(minio)
+            minio.stop()
+            files = minio_files(minio.drives)
+            server.spawn()
+            blocker = wait_for_status(server, "the copy is refused", lambda it: "blocker" in it)["blocker"]
+            assert "--import-move" in blocker and "SARSEN_IMPORT_MOVE" in blocker, blocker
+            assert "comparing" not in server.log.read_text() and minio_files(minio.drives) == files
+            assert_closed(server, bucket)
+            server.variables["SARSEN_IMPORT_MOVE"] = "on"
+            for _ in range(2):
+                server.kill()
+                left = len(os.listdir(minio.drives[0] / bucket))
+                server.spawn()
+                wait_until("keys are moved", lambda left=left: len(os.listdir(minio.drives[0] / bucket)) < left, 120)
+            server.kill()
+            server.spawn()
+            assert_equal(wait_for_result(server)["changedDrives"], [])
+            assert_same(inventory(server), before)
+            assert_equal(os.listdir(minio.drives[0] / bucket), [])

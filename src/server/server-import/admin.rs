@@ -1,0 +1,173 @@
+//! `admin import`: describes the import, and records the operator's decisions.
+
+use admin_api::response::{AdminResponse, empty_response, json_response};
+use admin_api::{AdminContext, ImportOp, invalid_argument};
+use admin_types::import::{ImportOptions, ImportPhase, ImportStatus};
+use cluster_state::{Command, ImportRecord};
+use s3_types::S3Error;
+use server_host::clock_ms;
+
+use crate::importer::Importer;
+use crate::peers::{Detail, Reports, changed_drives, highest};
+use crate::progress::format_time;
+
+impl Importer {
+    pub(crate) async fn handle_admin(
+        &self,
+        op: ImportOp,
+        ctx: &AdminContext,
+    ) -> Result<AdminResponse, S3Error> {
+        let mut record = ImportRecord::clone(&ctx.state.import);
+        if record.phase == ImportPhase::None {
+            record.phase = self.phase();
+        }
+        let reports = match (record.phase, &op) {
+            (ImportPhase::None | ImportPhase::Freed, _) => Reports::new(),
+            (_, ImportOp::Free(_)) => self.reports(Detail::AllWrites).await,
+            _ => self.reports(Detail::Writes).await,
+        };
+        let status = describe(&record, &reports);
+        let decided = match op {
+            ImportOp::Status => return json_response(&status),
+            _ if record.phase == ImportPhase::None => {
+                Err("this deployment was not started on MinIO's drives".to_owned())
+            }
+            ImportOp::Accept(id) => self.accept(&mut record, &status, &reports, &id),
+            ImportOp::Repeat(options) => self.repeat(&mut record, &status, &reports, options),
+            ImportOp::Free(id) => self.free(&mut record, &status, &reports, &id),
+        };
+        decided.map_err(invalid_argument)?;
+        record.revision += 1;
+        ctx.propose(Command::SetImport(Box::new(record))).await?;
+        Ok(empty_response())
+    }
+
+    fn accept(
+        &self,
+        record: &mut ImportRecord,
+        status: &ImportStatus,
+        reports: &Reports,
+        id: &str,
+    ) -> Result<(), String> {
+        let has_changes = !status.changed_drives.is_empty();
+        match record.phase {
+            ImportPhase::Incomplete => record.phase = ImportPhase::Complete,
+            ImportPhase::Complete | ImportPhase::Freeing if has_changes => {}
+            phase => return Err(format!("nothing awaits acceptance; the phase is `{}`", phase.name())),
+        }
+        self.check_stopped(reports)?;
+        if id != status.list_id {
+            return Err("this is not the ID of the current list; review `sarsen admin import \
+                        status` again"
+                .to_owned());
+        }
+        if has_changes {
+            record.covered_ms = clock_ms().max(highest(reports, |it| it.last_ms));
+        }
+        Ok(())
+    }
+
+    fn repeat(
+        &self,
+        record: &mut ImportRecord,
+        status: &ImportStatus,
+        reports: &Reports,
+        options: ImportOptions,
+    ) -> Result<(), String> {
+        self.check_not_running(reports)?;
+        if record.phase.is_partial() {
+            record.phase = ImportPhase::Importing;
+            record.options.applies_lifecycle |= options.applies_lifecycle;
+            record.options.accepts_differences |= options.accepts_differences;
+            return Ok(());
+        }
+        // A node with changed drives has kept all nodes from deleting.
+        let has_files = record.phase != ImportPhase::Freeing || !status.changed_drives.is_empty();
+        if record.phase == ImportPhase::Freed || !has_files {
+            return Err("MinIO's files have been freed".to_owned());
+        }
+        record.phase = ImportPhase::Merging;
+        record.options = options;
+        Ok(())
+    }
+
+    fn free(
+        &self,
+        record: &mut ImportRecord,
+        status: &ImportStatus,
+        reports: &Reports,
+        discarded: &str,
+    ) -> Result<(), String> {
+        match record.phase {
+            ImportPhase::Complete => record.phase = ImportPhase::Freeing,
+            ImportPhase::Freeing | ImportPhase::Freed => return Ok(()),
+            _ => return Err("the import is not finished; see `sarsen admin import status`".to_owned()),
+        }
+        if let Some(nodes) = self.list_silent(reports) {
+            return Err(format!("these nodes do not respond, or are still reading their drives: {nodes}"));
+        }
+        self.check_stopped(reports)?;
+        if !status.changed_drives.is_empty() {
+            return Err(status.next_step.clone());
+        }
+        if record.missing.count > 0 && discarded != status.list_id {
+            return Err(format!(
+                "MinIO's files hold the only copy of what was not imported (entries: {}). Review \
+                 `sarsen admin import status`; to delete that too, add --discard {}",
+                record.missing.count, status.list_id
+            ));
+        }
+        let health = self.node.assess();
+        if !health.is_readable {
+            return Err("Sarsen cannot read all of its objects; bring its drives back first".to_owned());
+        }
+        Ok(())
+    }
+
+    /// Fails unless it is certain that MinIO does not run on the nodes that have reported.
+    fn check_stopped(&self, reports: &Reports) -> Result<(), String> {
+        self.check_not_running(reports)?;
+        match highest(reports, |activity| activity.wait_seconds) {
+            0 => Ok(()),
+            seconds => Err(format!(
+                "MinIO may be running on the drives; stop it, or try again in {}",
+                format_time(seconds)
+            )),
+        }
+    }
+}
+
+fn describe(record: &ImportRecord, reports: &Reports) -> ImportStatus {
+    let changed_drives = changed_drives(reports);
+    let changed_ms = highest(reports, |it| it.last_ms) * u64::from(!changed_drives.is_empty());
+    let list_id = format!("{:016x}", record.missing_digest ^ changed_ms);
+    let mut work = reports.values().flatten().map(|report| &report.work);
+    let accept = format!("`sarsen admin import accept ALIAS {list_id}`");
+    let next_step = match record.phase {
+        ImportPhase::Incomplete => format!(
+            "Clients get 503. Remove the causes and run `sarsen admin import repeat ALIAS`, or serve \
+             without what is missing: {accept}. You can then start MinIO on its drives with another \
+             port, and copy the rest from it."
+        ),
+        ImportPhase::Complete | ImportPhase::Freeing if !changed_drives.is_empty() => format!(
+            "MinIO has written since the import. Stop it, and add its writes with `sarsen admin \
+             import repeat ALIAS`, or give them up with {accept}."
+        ),
+        ImportPhase::Complete => "When you no longer need to go back to MinIO, delete its files \
+                                  with `sarsen admin import free ALIAS`."
+            .to_owned(),
+        _ => String::new(),
+    };
+    ImportStatus {
+        phase: record.phase,
+        progress: work.clone().find_map(|work| work.progress.clone()),
+        blocker: work.find_map(|work| work.blocker.clone()),
+        versions: record.versions,
+        bytes: record.bytes,
+        missing: record.missing.clone(),
+        notes: record.notes.clone(),
+        changed_drives,
+        list_id,
+        next_step,
+    }
+}
