@@ -2,6 +2,7 @@ import { admin } from "../../api/client";
 import { ALIAS, command, formatBytes, formatCount } from "../../format";
 import { Async, CodeBlock, useQuery } from "../../ui";
 import { Panel } from "../common/layout";
+import { DriveImport } from "./import";
 
 const REFRESH_MS = 5000;
 
@@ -38,6 +39,7 @@ export function Migration() {
   const query = useQuery(() => admin("GET", "info"), [], { refreshMs: REFRESH_MS });
   return (
     <>
+      <DriveImport />
       {STEPS.map(({ title, description, commands }) => (
         <Panel key={title} title={title} description={description}>
           <CodeBlock text={commands.join("\n")} />
