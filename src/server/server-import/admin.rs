@@ -53,13 +53,20 @@ impl Importer {
         match record.phase {
             ImportPhase::Incomplete => record.phase = ImportPhase::Complete,
             ImportPhase::Complete | ImportPhase::Freeing if has_changes => {}
-            phase => return Err(format!("nothing awaits acceptance; the phase is `{}`", phase.name())),
+            phase => {
+                return Err(format!(
+                    "nothing awaits acceptance; the phase is `{}`",
+                    phase.name()
+                ));
+            }
         }
         self.check_stopped(reports)?;
         if id != status.list_id {
-            return Err("this is not the ID of the current list; review `sarsen admin import \
+            return Err(
+                "this is not the ID of the current list; review `sarsen admin import \
                         status` again"
-                .to_owned());
+                    .to_owned(),
+            );
         }
         if has_changes {
             record.covered_ms = clock_ms().max(highest(reports, |it| it.last_ms));
@@ -101,10 +108,16 @@ impl Importer {
         match record.phase {
             ImportPhase::Complete => record.phase = ImportPhase::Freeing,
             ImportPhase::Freeing | ImportPhase::Freed => return Ok(()),
-            _ => return Err("the import is not finished; see `sarsen admin import status`".to_owned()),
+            _ => {
+                return Err(
+                    "the import is not finished; see `sarsen admin import status`".to_owned(),
+                );
+            }
         }
         if let Some(nodes) = self.list_silent(reports) {
-            return Err(format!("these nodes do not respond, or are still reading their drives: {nodes}"));
+            return Err(format!(
+                "these nodes do not respond, or are still reading their drives: {nodes}"
+            ));
         }
         self.check_stopped(reports)?;
         if !status.changed_drives.is_empty() {
@@ -119,7 +132,9 @@ impl Importer {
         }
         let health = self.node.assess();
         if !health.is_readable {
-            return Err("Sarsen cannot read all of its objects; bring its drives back first".to_owned());
+            return Err(
+                "Sarsen cannot read all of its objects; bring its drives back first".to_owned(),
+            );
         }
         Ok(())
     }

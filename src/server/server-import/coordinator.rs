@@ -91,7 +91,9 @@ impl Importer {
                 tracing::error!(%reason, "failed to repeat the import of MinIO's drives");
                 let note = finding("import", format!("could not be repeated: {reason}"));
                 let notes = &mut record.notes;
-                let earlier = notes.entries.extract_if(.., |it| it.subject == note.subject);
+                let earlier = notes
+                    .entries
+                    .extract_if(.., |it| it.subject == note.subject);
                 notes.count = notes.count + 1 - earlier.count() as u64;
                 notes.entries.insert(0, note);
                 record.phase = ImportPhase::Complete;

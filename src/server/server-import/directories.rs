@@ -207,7 +207,10 @@ pub async fn adopt_data_dirs(drives: &[PathBuf]) -> Result<bool, DirectoryError>
     if drives.iter().any(|drive| drive.ends_with(SARSEN_DIR)) || has_data_dir().await {
         return Ok(false);
     }
-    for_each_drive(drives, INSPECT_TIMEOUT, |drive: &Path| fs::create_dir_all(drive)).await;
+    for_each_drive(drives, INSPECT_TIMEOUT, |drive: &Path| {
+        fs::create_dir_all(drive)
+    })
+    .await;
     create_data_dirs(drives).await?;
     Ok(has_data_dir().await)
 }

@@ -107,7 +107,12 @@ impl Importer {
             if self.phase() == ImportPhase::None && self.nested_arguments.is_empty() {
                 return;
             }
-            tokio::join!(self.coordinate(), self.maintain(), self.follow_coordinator(), self.prepare_replacements());
+            tokio::join!(
+                self.coordinate(),
+                self.maintain(),
+                self.follow_coordinator(),
+                self.prepare_replacements()
+            );
         })
     }
 
@@ -156,7 +161,9 @@ impl Importer {
         let command = "see `sarsen admin import status`";
         match (work.progress, work.blocker) {
             _ if self.phase() == ImportPhase::Incomplete => {
-                format!("waiting for an operator, because not everything on MinIO's drives was imported; {command}")
+                format!(
+                    "waiting for an operator, because not everything on MinIO's drives was imported; {command}"
+                )
             }
             (_, Some(_)) => format!("unable to import MinIO's drives; {command}"),
             (Some(progress), _) => format!("importing MinIO's drives: {}", progress.text),
@@ -260,8 +267,12 @@ impl Importer {
                 None => None,
             };
             *self.coordinator_work.lock() = work.map(|report| report.work).unwrap_or_default();
-            self.wait_for_change(if is_active { POLL_INTERVAL } else { IDLE_INTERVAL })
-                .await;
+            self.wait_for_change(if is_active {
+                POLL_INTERVAL
+            } else {
+                IDLE_INTERVAL
+            })
+            .await;
         }
     }
 
@@ -281,7 +292,8 @@ impl Importer {
 
     /// Watches and frees this node's drives. Never returns.
     async fn maintain(&self) {
-        if self.phase() == ImportPhase::None && self.report(Detail::Activity).await.activity.has_minio
+        if self.phase() == ImportPhase::None
+            && self.report(Detail::Activity).await.activity.has_minio
         {
             tracing::warn!(
                 "not importing MinIO's drives, because this deployment was in use before; copy \
@@ -295,8 +307,12 @@ impl Importer {
                 _ => self.changed_drives.lock().clear(),
             }
             let is_freeing = self.phase() == ImportPhase::Freeing;
-            self.wait_for_change(if is_freeing { POLL_INTERVAL } else { IDLE_INTERVAL })
-                .await;
+            self.wait_for_change(if is_freeing {
+                POLL_INTERVAL
+            } else {
+                IDLE_INTERVAL
+            })
+            .await;
         }
     }
 
@@ -309,9 +325,11 @@ impl Importer {
                 // This node may have been stopped since the request, and MinIO started.
                 let report = self.report(Detail::AllWrites).await;
                 if !report.changed_drives.is_empty() || report.activity.wait_seconds > 0 {
-                    return Err("MinIO has run on the drives since the request to free them; stop \
+                    return Err(
+                        "MinIO has run on the drives since the request to free them; stop \
                                 it, and see `sarsen admin import status`"
-                        .to_owned());
+                            .to_owned(),
+                    );
                 }
                 let source = self.node.cluster_state.view().import.source.clone();
                 self.on_local_drives(move |drive| free::disable(drive, &source))

@@ -35,6 +35,8 @@ const SILENCE_MAX: Duration = Duration::from_secs(5);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 /// How often the engine runs while its failures become fewer.
 const RUNS_MAX: usize = 4;
+/// The deployment ID that the source reports for old drives that have none.
+const UNNAMED_SOURCE: &str = "minio";
 /// How many unreadable keys a resumed move looks for among its copies.
 const DOUBTFUL_MAX: usize = 10_000;
 /// The usable space that a version takes besides its data, in bytes. An estimate.
@@ -82,11 +84,13 @@ impl Importer {
             None => text(error),
         })?;
         let moves = self.config.import_move && record.phase == ImportPhase::Importing;
-        if !record.source.is_empty() && record.source != deployment.id() {
+        let source = Some(deployment.id()).filter(|id| !id.is_empty());
+        let source = source.unwrap_or(UNNAMED_SOURCE);
+        if !record.source.is_empty() && record.source != source {
             return Err("the drives hold another MinIO deployment than before".to_owned());
         }
-        if record.source != deployment.id() || moves && !record.has_moved {
-            deployment.id().clone_into(&mut record.source);
+        if record.source != source || moves && !record.has_moved {
+            source.clone_into(&mut record.source);
             record.has_moved |= moves;
             self.store(record).await?;
         }
@@ -169,12 +173,14 @@ impl Importer {
     /// Returns what MinIO took from the same environment.
     fn secrets(&self) -> Secrets {
         let root = self.config.root.as_ref();
-        let (user, password) = root.map_or((MINIO_DEFAULT_CREDENTIAL, MINIO_DEFAULT_CREDENTIAL), |root| {
-            (root.access_key.as_str(), root.secret_key.expose())
-        });
+        let (user, password) = root.map_or(
+            (MINIO_DEFAULT_CREDENTIAL, MINIO_DEFAULT_CREDENTIAL),
+            |root| (root.access_key.as_str(), root.secret_key.expose()),
+        );
         let key = self.config.keys.static_keys.first();
         Secrets {
-            kms_secret_key: key.map(|(name, key)| format!("{name}:{}", STANDARD.encode(key.expose()))),
+            kms_secret_key: key
+                .map(|(name, key)| format!("{name}:{}", STANDARD.encode(key.expose()))),
             root_user: user.to_owned(),
             root_password: password.to_owned(),
         }
@@ -287,7 +293,8 @@ impl Pass<'_> {
                 return Ok(());
             }
             let detail = format!("{} left", format_time(seconds));
-            self.meter.show("making sure that MinIO has stopped", &detail);
+            self.meter
+                .show("making sure that MinIO has stopped", &detail);
             sleep(POLL_INTERVAL).await;
         }
     }
@@ -334,7 +341,11 @@ impl Pass<'_> {
         let has_moved = self.record.has_moved;
         let meter = &mut self.meter;
         let mut show = |survey: Survey| {
-            let detail = format!("{} versions, {}", survey.versions, format_size(survey.bytes));
+            let detail = format!(
+                "{} versions, {}",
+                survey.versions,
+                format_size(survey.bytes)
+            );
             meter.show("counting", &detail);
         };
         show(Survey::default());
@@ -403,7 +414,7 @@ impl Pass<'_> {
 
     /// Fails unless the engine can tell what clients have deleted from what MinIO has added.
     async fn check_record_readable(&self, target: &S3Client) -> Result<(), String> {
-        let request = ApiRequest::new(Method::GET, STATE_BUCKET, self.deployment.id());
+        let request = ApiRequest::new(Method::GET, STATE_BUCKET, &self.record.source);
         let body = match target.send(&request).await {
             Err(error) if error.is_not_found() => Default::default(),
             response => response.map_err(text)?.body,
@@ -468,7 +479,9 @@ impl Pass<'_> {
             // After an interruption, only the scan shows how much is left.
             if progress.phase == Phase::Copy && !has_room {
                 self.check_space(
-                    progress.versions_total.saturating_sub(progress.versions_copied),
+                    progress
+                        .versions_total
+                        .saturating_sub(progress.versions_copied),
                     progress.bytes_total.saturating_sub(progress.bytes_copied),
                 )?;
                 has_room = true;

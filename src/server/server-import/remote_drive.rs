@@ -198,7 +198,11 @@ impl fmt::Debug for RemoteDrive {
 }
 
 impl RemoteDrive {
-    async fn send(&self, operation: Operation, layout: Layout) -> Result<(Reply, Bytes), DriveError> {
+    async fn send(
+        &self,
+        operation: Operation,
+        layout: Layout,
+    ) -> Result<(Reply, Bytes), DriveError> {
         let fetch = |offset| {
             let request = Request::Drive(DriveRequest {
                 drive: self.number,

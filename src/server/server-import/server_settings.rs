@@ -23,16 +23,18 @@ impl Importer {
         findings: &mut Findings,
     ) -> Result<(), String> {
         let mut reject = |name: &str, reason: &str| {
-            let entry = finding(format!("setting {name}"), format!("is not applied: {reason}"));
+            let entry = finding(
+                format!("setting {name}"),
+                format!("is not applied: {reason}"),
+            );
             if AUTHORIZERS.iter().any(|it| name.starts_with(it)) {
                 findings.add_missing(&entry);
             } else {
                 findings.add_note(&entry);
             }
         };
-        let (wanted, unsupported) = Settings::import_supported(text).unwrap_or_else(|error| {
-            (Settings::default(), vec![("export".to_owned(), error)])
-        });
+        let (wanted, unsupported) = Settings::import_supported(text)
+            .unwrap_or_else(|error| (Settings::default(), vec![("export".to_owned(), error)]));
         for (name, reason) in unsupported {
             reject(&name, &reason.to_string());
         }
@@ -85,7 +87,10 @@ impl Importer {
             return Err("link-local addresses are not allowed".to_owned());
         }
         let values = wanted.section(section).into_iter().flatten();
-        let line = format_line(section, values.map(|(key, value)| (key.name, value.as_str())));
+        let line = format_line(
+            section,
+            values.map(|(key, value)| (key.name, value.as_str())),
+        );
         let mut settings = settings.clone();
         settings.set(&line).map_err(|error| error.to_string())?;
         match self.admin.validate_settings(&settings) {

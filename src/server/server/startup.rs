@@ -345,7 +345,9 @@ async fn run(
     ports
         .website
         .open(&config, &node.cluster_state, &ports.metrics, &service);
-    let service = ports.console.open(&config, &node, &importer, ports.metrics, service);
+    let service = ports
+        .console
+        .open(&config, &node, &importer, ports.metrics, service);
     ports.startup_gate.open(service);
     background.tasks.spawn(bulk.run());
     let setup = apply_setup_file(&config, &node, &importer, ports.in_memory);
@@ -627,7 +629,11 @@ async fn start_node(
             let local = drives.filter(|drive| drive.node == acceptor.configured_id);
             let paths = Vec::from_iter(local.map(|drive| drive.path.clone()));
             let is_created = server_import::adopt_data_dirs(&paths).await?;
-            return Err(if is_created { Error::DataDirsCreated } else { error.into() });
+            return Err(if is_created {
+                Error::DataDirsCreated
+            } else {
+                error.into()
+            });
         }
         started => started?,
     };
