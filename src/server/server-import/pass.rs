@@ -170,19 +170,12 @@ impl Importer {
         }
     }
 
-    /// Returns what MinIO took from the same environment.
+    /// Returns the master key that MinIO took from the same environment.
     fn secrets(&self) -> Secrets {
-        let root = self.config.root.as_ref();
-        let (user, password) = root.map_or(
-            (MINIO_DEFAULT_CREDENTIAL, MINIO_DEFAULT_CREDENTIAL),
-            |root| (root.access_key.as_str(), root.secret_key.expose()),
-        );
         let key = self.config.keys.static_keys.first();
+        let key = key.map(|(name, key)| format!("{name}:{}", STANDARD.encode(key.expose())));
         Secrets {
-            kms_secret_key: key
-                .map(|(name, key)| format!("{name}:{}", STANDARD.encode(key.expose()))),
-            root_user: user.to_owned(),
-            root_password: password.to_owned(),
+            kms_secret_key: key,
         }
     }
 
@@ -321,11 +314,14 @@ impl Pass<'_> {
 
     /// Returns a source that omits what it cannot read. The findings name that.
     fn source(&self) -> Source {
-        let secrets = self.importer.secrets();
+        let (user, password) = match &self.importer.config.root {
+            Some(root) => (root.access_key.as_str(), root.secret_key.expose()),
+            None => (MINIO_DEFAULT_CREDENTIAL, MINIO_DEFAULT_CREDENTIAL),
+        };
         let options = minio_source::Options {
             moves: self.record.has_moved && self.record.phase == ImportPhase::Importing,
             accepts: Arc::new(|_, _| true),
-            ..minio_source::Options::new(secrets.root_user, SecretKey::new(secrets.root_password))
+            ..minio_source::Options::new(user, SecretKey::new(password))
         };
         Source::new(self.deployment.clone(), options)
     }
