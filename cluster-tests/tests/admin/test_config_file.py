@@ -9,6 +9,7 @@ import pytest
 
 from harness import BINARY, CLOCK_ENV, PASSWORD, START_SECONDS, Server, assert_error, wait_until
 from harness.minio import NEEDS_MINIO, Minio
+from harness.mounts import status_of
 from harness.ports import free_port
 from harness.tls import TlsServer, install_certificate
 
@@ -41,6 +42,8 @@ pools:
     monkeypatch.setattr(Minio, "serves_admin_api", Minio.is_ready)
     with server:
         s3 = server.client(user="from-file", secret=FILE_PASSWORD, retries={"max_attempts": 10})
+        # MinIO reports readiness before it has loaded its credentials.
+        wait_until("the file's root user is accepted", lambda: status_of(s3.list_buckets) == 200)
         s3.create_bucket(Bucket="bucket")
         assert_error("InvalidAccessKeyId", server.client().list_buckets)
         assert not any(server.drives[0].iterdir())

@@ -354,3 +354,22 @@ def test_swapped_drives_are_recognized_and_a_clone_is_rejected():
             "the clone is the rejected drive",
         )
         assert_readable(server.client(), bucket, keys, "a drive is cloned over another")
+
+
+@pytest.mark.root
+def test_full_drives_accept_deletes_if_overwriting_the_log_needs_space():
+    with server_with_disks(4, make="mkfs.btrfs -qf --mixed") as server, server:
+        s3 = server.client(**NO_RETRIES)
+        bucket = server.bucket(s3)
+        keys = store(s3, bucket, "before", 10)
+        wait_until("the reserves exist", lambda: all((drive / "index/reserve").exists() for drive in server.drives))
+        for drive in server.drives:
+            # Btrfs copies shared blocks on write, as it does those of a recycled segment.
+            run(f"cp -r --reflink=always {drive}/index/log {drive}/copy; sync -f {drive}")
+            for _ in range(2):
+                fill_drive(drive)
+                run(f"sync -f {drive}; for file in {drive}/fill*; do mv $file $(mktemp -up {drive}) || true; done")
+        for key in list(keys)[::2]:
+            assert_equal(status_of(s3.delete_object, Bucket=bucket, Key=key), 204, f"status of DELETE {key}")
+            del keys[key]
+        assert_readable(s3, bucket, keys, "with all drives full")
