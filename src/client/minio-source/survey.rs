@@ -45,7 +45,7 @@ impl Source {
         for obstacle in obstacles {
             report(&mut survey, obstacle);
         }
-        let mut keys = 0;
+        let mut keys = 0_u64;
         for bucket in buckets {
             survey.buckets += 1;
             let mut walk = self.0.deployment.walk(bucket, "", "");
@@ -66,7 +66,7 @@ impl Source {
                     report(&mut survey, obstacle);
                 }
                 keys += 1;
-                if keys % KEYS_PER_REPORT == 0 {
+                if keys.is_multiple_of(KEYS_PER_REPORT) {
                     on_progress(survey);
                 }
             }
