@@ -82,10 +82,11 @@ impl ExtraCheck {
 }
 
 const BUCKET_LIST: &str = "the list of their buckets";
+const EVENTS: &str = "streamed events of keys that they are denied to list or read";
 const COPIES: &str = "copies of tagged objects";
 
 #[rustfmt::skip]
-pub(super) const EXTRA_CHECKS: [ExtraCheck; 8] = [
+pub(super) const EXTRA_CHECKS: [ExtraCheck; 10] = [
     ExtraCheck {
         sees_tags: true,
         ..ExtraCheck::new("status 404 for missing keys (403 without s3:ListBucket)", &[Allowed(A::GetObject)], &[Allowed(A::ListBucket)])
@@ -110,6 +111,8 @@ pub(super) const EXTRA_CHECKS: [ExtraCheck; 8] = [
         is_for_anonymous: true,
         ..ExtraCheck::new(COPIES, &[Allowed(A::GetObject), Allowed(A::PutObject)], &[Allowed(A::GetObjectTagging)])
     },
+    ExtraCheck::new(EVENTS, &[Allowed(A::ListenBucketNotification)], &[NotDenied(A::ListBucket), NotDenied(A::GetObject)]),
+    ExtraCheck::new(EVENTS, &[Allowed(A::ListenNotification)], &[NotDenied(A::ListBucket), NotDenied(A::GetObject)]),
     ExtraCheck::new(BUCKET_LIST, &[Allowed(A::ListBucket)], &[NotDenied(A::ListAllMyBuckets)]),
     ExtraCheck::new(BUCKET_LIST, &[Allowed(A::GetBucketLocation)], &[NotDenied(A::ListAllMyBuckets)]),
 ];
