@@ -23,9 +23,12 @@ def save(server, text):
     return path
 
 
+@pytest.mark.parametrize("has_root_variables", [False, True])
 @pytest.mark.parametrize("kind", [Server, pytest.param(Minio, marks=NEEDS_MINIO)])
-def test_file_takes_precedence_over_flags_and_variables(kind, monkeypatch):
-    server, other = kind(drives=1), f"127.0.0.1:{free_port()}"
+def test_file_takes_precedence_over_all_but_the_variables_of_root(kind, has_root_variables, monkeypatch):
+    prefix = "SARSEN" if kind is Server else "MINIO"
+    unset = {} if has_root_variables else {f"{prefix}_ROOT_USER": "", f"{prefix}_ROOT_PASSWORD": ""}
+    server, other = kind(drives=1, variables=unset), f"127.0.0.1:{free_port()}"
     config = f"""
 version: v2
 address: "{server.address}"
@@ -41,17 +44,19 @@ pools:
     # The harness would sign in with the credential of the variables.
     monkeypatch.setattr(Minio, "serves_admin_api", Minio.is_ready)
     with server:
-        s3 = server.client(user="from-file", secret=FILE_PASSWORD, retries={"max_attempts": 10})
+        clients = server.client(), server.client(user="from-file", secret=FILE_PASSWORD)
+        accepted, rejected = clients if has_root_variables else clients[::-1]
         # MinIO reports readiness before it has loaded its credentials.
-        wait_until("the file's root user is accepted", lambda: status_of(s3.list_buckets) == 200)
-        s3.create_bucket(Bucket="bucket")
-        assert_error("InvalidAccessKeyId", server.client().list_buckets)
+        wait_until("the root user is accepted", lambda: status_of(accepted.list_buckets) == 200)
+        wait_until("it can write", lambda: status_of(lambda: accepted.create_bucket(Bucket="bucket")) == 200)
+        assert_error("InvalidAccessKeyId", rejected.list_buckets)
         assert not any(server.drives[0].iterdir())
         assert all(any((server.home / name).iterdir()) for name in ("a1", "a4", "b1", "b4", "w", "z"))
         if kind is Server:
             log = server.log.read_text()
             assert "12 of 12 online, erasure code 2+2" in log and FILE_PASSWORD not in log
-            assert f"address replaces the configured {other}" in log and "replaces the root credential" in log
+            assert f"address replaces the configured {other}" in log
+            assert ("the root credential is ignored" in log) == has_root_variables
 
 
 def test_version_1_file_sets_the_console_and_certificates_and_warns_about_the_rest():

@@ -1,6 +1,7 @@
 //! The YAML file of `--config`, in versions v1 and v2 of MinIO's format.
 //!
-//! Its fields take precedence over flags and variables, as they do on MinIO's released binaries.
+//! As on MinIO's released binaries, its fields take precedence over flags and variables, except
+//! for the root credential.
 
 use std::collections::BTreeMap;
 
@@ -186,7 +187,7 @@ impl ConfigFile {
         Ok(flags)
     }
 
-    /// Returns the file's root credential, or else that of the variables.
+    /// Returns the root credential of the variables, or else that of the file.
     pub(crate) fn root(
         &self,
         vars: &Variables,
@@ -204,13 +205,13 @@ impl ConfigFile {
         };
         let root =
             credential::validate(&Variable::new(path, user), &Variable::new(path, password))?;
-        let replaced = credential::root(vars, false, &mut Vec::new())
-            .ok()
-            .flatten();
-        if replaced.is_some_and(|replaced| replaced != root) {
-            warnings.push(format!(
-                "{path} replaces the root credential of the environment"
-            ));
+        if let Some(given) = credential::root(vars, false, warnings)? {
+            if given != root {
+                warnings.push(format!(
+                    "{path}: the root credential is ignored, because variables give another"
+                ));
+            }
+            return Ok(Some(given));
         }
         warnings.extend(weak_password_warning(password));
         Ok(Some(root))

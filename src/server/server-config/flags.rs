@@ -155,7 +155,7 @@ pub(crate) struct ServerFlags {
     #[arg(long)]
     pub(crate) import_move: bool,
     /// YAML file with the drives, addresses, certificate directory and root credential, in MinIO's
-    /// format. It takes precedence over flags and variables.
+    /// format. It takes precedence over flags and variables, except root's.
     #[arg(long, value_name = "FILE")]
     pub(crate) config: Option<String>,
     #[arg(short = 'C', long, hide = true)]
