@@ -95,8 +95,32 @@ pub(super) async fn read(
 ) -> Result<BTreeMap<Setting, Entry>, Error> {
     let request = AdminRequest::new(client, Method::GET, "export-iam");
     let archive = request.read_bytes().await?;
-    let parsed = unpack(&archive).and_then(|files| parse_files(&files, root, is_source));
-    parsed.map_err(|_| Error::InvalidResponse(format!("{}: export-iam", client.name())))
+    let invalid = |_| Error::InvalidResponse(format!("{}: export-iam", client.name()));
+    let mut files = unpack(&archive).map_err(invalid)?;
+    if let Some(file) = files.get_mut(&IdentityKind::AccessKey.file()) {
+        add_expirations(client, file).await?;
+    }
+    parse_files(&files, root, is_source).map_err(invalid)
+}
+
+/// Adds the times that MinIO's exports of early 2024 and before omit. Without them, the copy of an
+/// expiring access key would be permanent.
+async fn add_expirations(client: &S3Client, file: &mut Vec<u8>) -> Result<(), Error> {
+    let Ok(mut keys) = serde_json::from_slice::<Entries>(file) else {
+        return Ok(());
+    };
+    for (name, key) in &mut keys {
+        if let Some(fields) = key.as_object_mut()
+            && !fields.contains_key("expiration")
+        {
+            let request = AdminRequest::new(client, Method::GET, "info-service-account");
+            let request = request.query("accessKey", name);
+            let info: Value = request.read_encrypted_json().await?;
+            fields.insert("expiration".to_owned(), info["expiration"].clone());
+        }
+    }
+    *file = Value::Object(keys).to_string().into_bytes();
+    Ok(())
 }
 
 /// Parses an export. `caller` is the access key that made it.
