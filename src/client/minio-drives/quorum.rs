@@ -174,7 +174,7 @@ impl Ballot<'_> {
         let decided = writes
             .iter()
             .position(|votes| votes.len() >= votes[0].record.quorum(drives));
-        if decided.is_none() && self.set.is_absent(lacking, self.offline + behind) {
+        if decided.is_none() && self.set.is_absent(lacking, self.unknown() + behind) {
             found.leftovers += 1;
             return;
         }

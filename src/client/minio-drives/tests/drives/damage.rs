@@ -87,6 +87,14 @@ async fn stale_drives_neither_revive_nor_hide_versions() {
 }
 
 #[tokio::test]
+async fn version_that_a_stale_drive_has_stays_deleted_beside_damaged_metadata() {
+    let fixture = Fixture::unpack("2025.01");
+    fixture.make_stale(1);
+    write(&fixture.drive(2).join("versions/history/xl.meta"), "");
+    fixture.assert_complete(&fixture.open().await).await;
+}
+
+#[tokio::test]
 async fn unfinished_write_is_passed_over() {
     let fixture = Fixture::unpack("2024.12");
     (2..=5).for_each(|drive| fixture.make_stale(drive));
