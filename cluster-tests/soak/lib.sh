@@ -136,6 +136,17 @@ shard_common_tests() { # MARKERS
 crash_at_steps() { scripts/power syncs "steps:$((divisor == 1 ? 1 : 97))"; }
 test_cluster() { shard -n 2 -m 'not timing' tests/cluster; }
 
+# Each part takes one of conda-forge's releases of MinIO. Only the newest also runs as a cluster.
+test_import() {
+    local releases=(2025.01.20.14.49.07 2024.12.18.13.15.44 2024.02.06.21.36.22 2023.08.23.10.07.06)
+    local release=${releases[part - 1]} selection=()
+    local prefix=$PWD/.tools/minio-releases/$release
+    [ -x "$prefix/bin/minio" ] || install_conda "$prefix" "minio-server=$release" ||
+        fail "could not install MinIO $release with micromamba"
+    [ "$part" = 1 ] || selection=(-k 'not on_a_cluster')
+    MINIO=$prefix/bin/minio pytest tests/migration/test_import_model.py "${selection[@]}"
+}
+
 test_clients() {
     require_next_release
     [ "$part" -gt 2 ] || export LOG_LEVEL=trace
