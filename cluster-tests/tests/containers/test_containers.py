@@ -2,12 +2,14 @@
 
 import contextlib
 import fcntl
+import functools
 import hashlib
 import json
 import os
 import pathlib
 import random
 import re
+import shutil
 import subprocess
 import tempfile
 import time
@@ -16,8 +18,11 @@ from concurrent.futures import ThreadPoolExecutor, wait
 import pytest
 import yaml
 
-from harness import BINARY, ROOT, free_port
+from harness import BINARY, MIB, ROOT, SECRET, body, free_port
+from harness.cluster.lab import Endpoint
 from harness.logs import ServerLog
+from harness.migration import assert_same, inventory, put_multipart, set_versioning
+from harness.minio import find_program
 from harness.releases import next_binary, version_of
 
 pytestmark = [pytest.mark.root, pytest.mark.usefixtures("images")]
@@ -472,6 +477,84 @@ def test_minio_systemd_unit_starts_the_server_and_restarts_it_after_a_kill():
         host.check_download("http://127.0.0.1:9000")
         result = host.shell("timeout 20 systemctl stop minio && systemctl show --value -p Result minio")
         assert result == "success\n", result
+
+
+# Stand-ins for the public images, which the tests do not pull.
+MINIO_IMAGE = """FROM sarsen-base
+COPY minio mc /usr/bin/
+ENV MINIO_UPDATE=off MINIO_CI_CD=on
+ENTRYPOINT ["minio"]
+"""
+NGINX_IMAGE = """FROM sarsen-base
+RUN apt-get update -q && apt-get install -q -y --no-install-recommends nginx-light
+CMD ["nginx", "-g", "daemon off;"]
+"""
+
+
+class MinioCompose:
+    """The services of minio-compose.yml. `proxy` leads to them."""
+
+    def __init__(self):
+        self.proxy, self.console = Endpoint("127.0.0.1", free_port()), f"127.0.0.1:{free_port()}"
+        self.proxy.client = functools.partial(self.proxy.client, secret="minioadmin", user="minioadmin")
+        self.image = "sarsen-test-minio"
+        self.log = ServerLog("minio-compose", lambda: self("logs", "--no-color"))
+
+    def __call__(self, *args):
+        program = ["docker", "compose"] if succeeds("docker", "compose", "version") else ["docker-compose"]
+        variables = [f"IMAGE={self.image}", f"S3_ADDRESS={self.proxy.address}", f"CONSOLE_ADDRESS={self.console}"]
+        file = pathlib.Path(__file__).with_name("minio-compose.yml")
+        return run("env", *variables, *program, "--project-name", f"{PROJECT}-minio", "--file", file, *args)
+
+    def up(self, image):
+        """Starts the services with `image`, or replaces them, and waits until all nodes are healthy."""
+        self.image = image
+        self("up", "--detach")
+        nodes = self("ps", "--quiet", *(f"minio{number}" for number in "1234")).split()
+        inspect = ["docker", "inspect", "--format", "{{.Config.Image}} {{.State.Health.Status}}", *nodes]
+        wait_until(f"{image} is healthy", lambda: run(*inspect) == f"{image} healthy\n" * 4, within=300)
+
+    def close(self):
+        self.log.close()
+        self("down", "--volumes", "--timeout", "0")
+        self.proxy.remove_home()
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(not (find_program("minio") and find_program("mc")), reason="needs minio and mc in PATH")
+def test_compose_file_of_minio_works_after_a_change_of_image(tmp_path):
+    for name in "minio", "mc":
+        shutil.copy(find_program(name), tmp_path / name)
+    run("docker", "build", "--tag", "sarsen-test-minio", "--file", "-", tmp_path, input=MINIO_IMAGE)
+    run("docker", "build", "--network", "host", "--tag", "sarsen-test-nginx", "-", input=NGINX_IMAGE)
+    with contextlib.closing(MinioCompose()) as compose:
+        compose.up("sarsen-test-minio")
+        proxy, s3 = compose.proxy, compose.proxy.client()
+        s3.create_bucket(Bucket="photos")
+        set_versioning(s3, "photos", "Enabled")
+        for number, size in enumerate([0, 1000, 300_000, 3 * MIB] * 2):
+            s3.put_object(Bucket="photos", Key=f"k{number % 3}", Body=body(number, size), Tagging=f"n={number}")
+        s3.delete_object(Bucket="photos", Key="k0")
+        put_multipart(s3, "photos", "parts")
+        commands = (
+            "mc alias set own http://localhost:9000 minioadmin minioadmin"
+            f" && mc admin user add own ann {SECRET} && mc admin policy attach own readwrite --user ann"
+        )
+        compose("exec", "-T", "minio1", "sh", "-c", commands)
+        on_minio = inventory(proxy)
+
+        compose.up("sarsen")
+        assert_same(inventory(proxy), on_minio)
+        proxy.client(secret=SECRET, user="ann").put_object(Bucket="photos", Key="new", Body=body(9, MIB))
+        assert "<script" in run("curl", "--fail", "--silent", f"http://{compose.console}/")
+        on_sarsen = inventory(proxy)
+        # New containers have only the volumes.
+        compose("down")
+        compose.up("sarsen")
+        assert_same(inventory(proxy), on_sarsen)
+
+        compose.up("sarsen-test-minio")
+        assert_same(inventory(proxy), on_minio)
 
 
 class Client:
