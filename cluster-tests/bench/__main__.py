@@ -18,6 +18,7 @@ from bench import (
     compare,
     console,
     disks,
+    drive_import,
     events,
     identity,
     layout,
@@ -48,7 +49,7 @@ SUITES = {
         restore,
         tenants,
     )
-}
+} | {"import": drive_import}
 
 
 class HelpFormatter(argparse.ArgumentDefaultsHelpFormatter, argparse.RawDescriptionHelpFormatter):

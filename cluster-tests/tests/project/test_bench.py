@@ -11,6 +11,7 @@ import pytest
 from bench import compare, disks
 from bench.report import Report, publish
 from harness import BINARY, KIB, MIB, ROOT
+from harness.minio import find_program
 
 ROW = next(row for row in compare.ROWS if row.label == "GET 4 KiB, 64 clients")
 
@@ -110,3 +111,11 @@ def test_layout_suite_samples_an_added_node_and_a_change_of_width(tmp_path):
     sizes = ["--objects", "500", "--large", "2", "--rounds", "1", "--seconds", "0.05", "--clients", "2"]
     raw = run_bench(tmp_path, "layout", *sizes)
     assert [bool(raw[change]["during"]) for change in ("Fifth node", "Width 8 to 10")] == [True, True]
+
+
+@pytest.mark.slow
+@pytest.mark.skipif(not (find_program("minio") and find_program("mc")), reason="needs minio and mc in PATH")
+def test_import_suite_copies_both_sizes_with_both_methods(tmp_path):
+    raw = run_bench(tmp_path, "import", "--small", "50", "--large", "1", "--rounds", "1")
+    for label in ("50 objects of 4 KiB", "1 objects of 65,536 KiB"):
+        assert [len(runs) for runs in raw[label].values()] == [1, 1]
