@@ -87,22 +87,19 @@ def successor(minio, **options):
 
 
 class MinioCluster:
-    """One MinIO process on the drives of each node of a `Lab`. With `pools`, each node is a pool, on both."""
+    """One MinIO process with the address and arguments of each node of a `Lab`. With `pools`, each node is a pool.
+
+    The lab needs `network`, because MinIO rejects loopback addresses in a container.
+    """
 
     def __init__(self, lab, pools=False, **options):
         self.nodes = [Minio(0, **options) for _ in lab.nodes]
         self.drives = lab.front.drives
-
-        def arguments(servers):
-            pairs = list(zip(servers, lab.nodes, strict=True))
-            if pools:
-                return [f"{server.endpoint}{node.home}/drive{{1...{len(node.drives)}}}" for server, node in pairs]
-            rows = zip(*([f"{server.endpoint}{drive}" for drive in node.drives] for server, node in pairs), strict=True)
-            return [url for row in rows for url in row]
-
+        patterns = [f"{node.endpoint}{node.home}/drive{{1...{len(node.drives)}}}" for node in lab.nodes]
         for minio, node in zip(self.nodes, lab.nodes, strict=True):
+            minio.host, minio.port, minio.command_prefix = node.host, node.port, node.command_prefix
             minio.variables = self.nodes[0].variables
-            minio.drive_args, node.arguments = arguments(self.nodes), arguments(lab.nodes)
+            minio.drive_args = node.arguments = patterns if pools else lab.arguments
             node.variables |= minio.variables
 
     def __enter__(self):
@@ -118,7 +115,9 @@ class MinioCluster:
             minio.spawn()
         for minio in self.nodes:
             wait_until("MinIO is ready", minio.serves_admin_api, 90)
-        return self.nodes[0]
+        first = self.nodes[0]
+        wait_until("MinIO can write", lambda: first.raw_request("GET", "/minio/health/cluster")[0] == 200, 90)
+        return first
 
     def stop(self):
         for minio in self.nodes:

@@ -32,6 +32,9 @@ class Minio(Server):
     server has a certificate for 127.0.0.1, which `ca_file` verifies.
     """
 
+    # Enters the namespaces of a cluster node.
+    command_prefix = ()
+
     def __init__(self, drives=1, *, program=None, kms=False, tls=False, **options):
         super().__init__(drives, **options)
         self.program = program or find_program("minio")
@@ -54,6 +57,7 @@ class Minio(Server):
     def spawn(self):
         # MINIO_CI_CD allows drives on the root file system.
         variables = {
+            "PATH": os.environ["PATH"],
             "HOME": str(self.home),
             "MINIO_ROOT_USER": USER,
             "MINIO_ROOT_PASSWORD": PASSWORD,
@@ -64,7 +68,7 @@ class Minio(Server):
         }
         options = ["--address", self.address, "--certs-dir", self.certs_dir, *self.flags]
         with open(self.log, "ab") as log:
-            command = [self.program, "server", *options, *self.drive_args]
+            command = [*self.command_prefix, self.program, "server", *options, *self.drive_args]
             self.process = subprocess.Popen(command, stdout=log, stderr=log, env=variables)
 
     def start(self):

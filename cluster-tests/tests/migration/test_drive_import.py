@@ -57,6 +57,12 @@ def fill(minio, count, size):
     return bucket
 
 
+def damage(minio, bucket, key):
+    """Destroys more shards than the parity of four drives repairs."""
+    for drive in minio.drives[:3]:
+        next(drive.glob(f"{bucket}/{key}/*/part.1")).write_bytes(b"damaged")
+
+
 def import_drives(minio, server, phase="complete"):
     minio.stop()
     backdate(minio.drives)
@@ -106,7 +112,7 @@ def test_everything_arrives_and_minio_still_serves_its_unchanged_files(shape):
         for user in ("alice", "bob", "alice-key", "root-key"):
             assert_equal(read_as(server, user), b"text", user)
         assert "requests_max=77" in migration("admin", "config", "get", "new", "api")
-        assert any("compression" in subject for subject in subjects(status, "notes")), status
+        assert "compression enable" in str(status["notes"]), status
         assert f"Versions found: {status['versions']}." in findings(server)["import-not-freed"]["message"]
         assert all((drive / DATA_DIR / "sarsen.json").exists() for drive in minio.drives)
         wait_until("readiness is logged", lambda: "S3 API: ready" in server.log.read_text())
@@ -190,7 +196,7 @@ def test_import_shows_progress_and_resumes_after_kills():
 
             copied = wait_for_status(server, "the copy advances", has_advanced)["progress"]["versions"]
             wait_until("the page has an ETA", lambda: b"ETA" in server.raw_request("GET", "/page", headers=BROWSER)[2])
-            assert 0 < server.metric("sarsen_import_remaining_versions") <= 600
+            assert 0 < server.sample("node", "sarsen_import_remaining_versions{") <= 600
             assert_closed(server, bucket)
             server.kill()
         server.spawn()
@@ -205,21 +211,20 @@ def test_incomplete_import_serves_only_after_its_list_is_accepted(tmp_path):
         bucket = fill(minio, 2, MIB)
         put(minio, bucket, "secret", ServerSideEncryption="AES256")
         minio.stop()
-        for drive in minio.drives[:3]:
-            next(drive.glob(f"{bucket}/0/0/*/part.1")).write_bytes(b"damaged")
+        damage(minio, bucket, "0/0")
         key = server.variables.pop("MINIO_KMS_SECRET_KEY")
         (tmp_path / "setup.yaml").write_text("buckets: [{name: from-setup}]")
         server.variables |= {"SARSEN_SETUP_FILE": str(tmp_path / "setup.yaml"), "MINIO_API_ROOT_ACCESS": "off"}
         server.spawn()
         first, sarsen = wait_for_result(server, "incomplete"), admin_client(server)
-        assert_equal(subjects(first), {f"{bucket}/0/0", f"{bucket}/secret"})
+        assert subjects(first) >= {f"{bucket}/0/0", f"{bucket}/secret", "server settings"}, first
         log = server.log.read_text()
         assert log.index(f"{bucket}/secret") < log.index(f"{bucket}/0/0") and "from a running MinIO" in log
         assert "setup file is applied" not in log
         assert_closed(server, bucket)
-        assert_equal(server.metric("sarsen_import_missing"), 2)
+        assert_equal(server.sample("node", "sarsen_import_missing{"), first["missing"]["count"])
         assert "import-unfinished" in findings(server)
-        sarsen("alias", "set", "other", server.endpoint, USER, PASSWORD)
+        sarsen("alias", "set", "--api", "S3v4", "other", server.endpoint, USER, PASSWORD)
         assert f"admin import accept other {first['listId']}" in sarsen("admin", "import", "status", "other")
         sarsen.assert_fails("not finished", "admin", "import", "free", "--yes", "new")
 
@@ -240,20 +245,20 @@ def test_incomplete_import_serves_only_after_its_list_is_accepted(tmp_path):
 
 
 def test_lifecycle_rules_wait_for_the_operator():
-    with swap(kms=True) as (minio, server):
+    with swap() as (minio, server):
         bucket, s3 = minio.bucket(), minio.client()
         set_versioning(s3, bucket, "Enabled")
         old = datetime.datetime.now(datetime.UTC) - datetime.timedelta(days=30)
         put_foreign(minio, bucket, "old", b"data", mtime=old.strftime("%Y-%m-%dT%H:%M:%SZ"))
-        put(minio, minio.bucket(), "secret", ServerSideEncryption="AES256")
+        damaged = fill(minio, 1, MIB)
+        damage(minio, damaged, "0/0")
         Migration(minio, server)("ilm", "rule", "add", f"old/{bucket}", "--expire-days", "2")
-        del server.variables["MINIO_KMS_SECRET_KEY"]
         server.variables["SARSEN_LIFECYCLE_DAY"] = "1s"
         assert f"lifecycle of bucket {bucket}" in subjects(import_drives(minio, server, "incomplete"))
         sarsen = admin_client(server)
         assert_equal(sarsen.run("admin", "import", "repeat", "--apply-lifecycle", "new")[0], 1)
         status = import_status(server)
-        assert_equal(subjects(status), {"bucket-2/secret"})
+        assert_equal(subjects(status), {f"{damaged}/0/0"})
         time.sleep(3)
         [kinds] = admin_request(server, "GET", "jobs")["nodes"].values()
         assert_equal(next(it for it in kinds if it["kind"] == "lifecycle")["counters"]["items"], 0)

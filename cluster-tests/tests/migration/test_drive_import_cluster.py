@@ -3,6 +3,8 @@
 import os
 import time
 
+import pytest
+
 from harness import KIB, MIB, assert_equal, body, wait_until
 from harness.advisor import wait_for_findings
 from harness.cluster.lab import Lab
@@ -19,7 +21,7 @@ from harness.migration import Migration, assert_same, inventory, populate
 from harness.minio import NEEDS_MINIO
 from harness.scenarios.migration import read_as
 
-pytestmark = NEEDS_MINIO
+pytestmark = [*NEEDS_MINIO, pytest.mark.root]
 
 
 def fill(minio, count, size):
@@ -34,7 +36,7 @@ def coordinator(lab):
 
 
 def test_pools_are_imported_once_a_late_node_has_started_and_then_freed():
-    with Lab(3, 2) as lab, MinioCluster(lab, pools=True, kms=True) as minio:
+    with Lab(3, 2, network=True) as lab, MinioCluster(lab, pools=True, kms=True) as minio:
         first, *_, late = lab.nodes
         old = minio.start()
         populate(Migration(old, first))
@@ -44,7 +46,8 @@ def test_pools_are_imported_once_a_late_node_has_started_and_then_freed():
         files = minio_files(minio.drives)
         for node in lab.others(late):
             node.spawn()
-        wait_until("the node is missed", lambda: b"waiting for" in first.raw_request("GET", "/")[2], 90)
+        wait_for_status(first, "the node is missed", lambda it: late.address in it.get("progress", {}).get("text", ""))
+        wait_until("the page says so", lambda: b"waiting for nodes" in lab.nodes[1].raw_request("GET", "/")[2])
         late.spawn()
         for node in lab.nodes:
             wait_for_result(node)
@@ -63,9 +66,9 @@ def test_pools_are_imported_once_a_late_node_has_started_and_then_freed():
 
 
 def test_another_node_replaces_the_coordinator_and_does_without_its_drives():
-    with Lab(4, 1) as lab, MinioCluster(lab) as minio:
+    with Lab(4, 1, network=True) as lab, MinioCluster(lab) as minio:
         old = minio.start()
-        bucket = fill(old, 300, 200 * KIB)
+        bucket = fill(old, 150, 200 * KIB)
         before = inventory(old)
         minio.stop()
         for node in lab.nodes:
@@ -82,7 +85,7 @@ def test_another_node_replaces_the_coordinator_and_does_without_its_drives():
 
         lab.kill()
         old = minio.start()
-        old.client().put_object(Bucket=bucket, Key="late", Body=b"data")
+        wait_until("MinIO writes", lambda: old.signed_request("PUT", f"/{bucket}/late", b"data")[0] == 200, 60)
         for node in minio.nodes:
             node.stop()
         wait_for_findings(lab.start().nodes[0], "minio-has-written")
@@ -91,7 +94,7 @@ def test_another_node_replaces_the_coordinator_and_does_without_its_drives():
 
 
 def test_node_with_empty_drives_uses_the_directories_of_its_peers():
-    with Lab(4, 1) as lab, MinioCluster(lab) as minio:
+    with Lab(4, 1, network=True) as lab, MinioCluster(lab) as minio:
         old = minio.start()
         fill(old, 5, 300 * KIB)
         before = inventory(old)

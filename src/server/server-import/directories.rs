@@ -6,7 +6,7 @@ use std::path::{Component, Path, PathBuf};
 use std::thread;
 use std::time::Duration;
 
-use drive::PathState;
+use drive::{BootstrapFile, PathState};
 use futures_util::future::join_all;
 use minio_drives::{SARSEN_DIR, SYSTEM_BUCKET};
 use server_config::Config;
@@ -207,10 +207,12 @@ pub async fn adopt_data_dirs(drives: &[PathBuf]) -> Result<bool, DirectoryError>
     if drives.iter().any(|drive| drive.ends_with(SARSEN_DIR)) || has_data_dir().await {
         return Ok(false);
     }
-    for_each_drive(drives, INSPECT_TIMEOUT, |drive: &Path| {
-        fs::create_dir_all(drive)
-    })
-    .await;
+    let prepare = |drive: &Path| {
+        fs::create_dir_all(drive)?;
+        // The node has begun to bootstrap a deployment that its peers do not share.
+        BootstrapFile::AcceptorState.remove(drive)
+    };
+    for_each_drive(drives, INSPECT_TIMEOUT, prepare).await;
     create_data_dirs(drives).await?;
     Ok(has_data_dir().await)
 }

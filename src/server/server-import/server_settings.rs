@@ -54,6 +54,9 @@ impl Importer {
                 Err(reason) => reject(&section.to_string(), &reason),
             }
         }
+        if let Some(warning) = wanted.warning() {
+            findings.add_note(&finding("server settings", warning));
+        }
         if settings == old {
             return Ok(());
         }

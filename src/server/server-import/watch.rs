@@ -5,6 +5,7 @@
 //! minute while they only serve reads.
 
 use std::fs::{self, DirEntry};
+use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
@@ -156,6 +157,14 @@ fn has_writes(drive: &Path, since_ms: u64) -> bool {
     let system = drive.join(SYSTEM_BUCKET);
     let settings = entries(&system.join("buckets")).map(|entry| entry.path().join(".metadata.bin"));
     let buckets = bucket_directories(drive).unwrap_or_default();
+    // A directory that was moved onto the drive keeps its modification time.
+    let was_moved = |bucket: &PathBuf| {
+        let seconds = fs::symlink_metadata(bucket).map_or(0, |found| found.ctime());
+        u64::try_from(seconds).is_ok_and(|seconds| seconds > since_ms / 1000)
+    };
+    if buckets.iter().any(was_moved) {
+        return true;
+    }
     let mut roots = settings.chain([system.join("config")]).chain(buckets);
     roots.any(|root| has_newer(&root, since_ms))
 }

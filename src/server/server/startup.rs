@@ -14,7 +14,7 @@ use cluster_state::{ClusterState, Credential, JobCaller};
 use futures_util::FutureExt;
 use futures_util::future::join_all;
 use kms::Keyring;
-use maintenance::{Maintenance, MaintenanceConfigWatch};
+use maintenance::{Maintenance, MaintenanceConfig, MaintenanceConfigWatch};
 
 use s3_api::Quotas;
 use server_admin::admin_backend::ClusterAdmin;
@@ -304,14 +304,8 @@ async fn run(
     node.replicator.check_promotion_at_start().await;
     background.tasks.spawn(Arc::clone(&node.replicator).run());
 
-    let host = started.cluster_handle.as_ref().map(|handle| &*handle.host);
-    let updater = Updater::spawn(&config, &node, process);
-    ports
-        .admin_server
-        .open(Arc::clone(&node), Arc::clone(&updater), host);
+    let backend = start_admin(&config, &node, &started, process, &ports.admin_server);
     server_node::metrics_sampler::spawn(&node, &ports.metrics);
-    let backend = ClusterAdmin::new(&config, &node, &updater);
-    let backend = Arc::new(backend);
     let importer = new_importer(&config, &node, &backend, &ports.in_memory, nested_drives);
     background.tasks.spawn(Arc::clone(&importer).run());
     background.tasks.spawn(Arc::clone(&backend).run_advisor());
@@ -324,22 +318,7 @@ async fn run(
         metrics: Arc::clone(&ports.metrics),
         default_slots: default_request_slots(memory_max()),
     };
-    let reloadable = Reloadable::new(config.clone(), &node.cluster_state, move |config| {
-        rate_tx.send_replace(config.maintenance);
-        apply_settings(&api.node, config);
-        api.build(config)
-    });
-    // Only now does the store have the storage classes of the runtime settings.
-    background.tasks.spawn(maintenance::run_parity(
-        Arc::clone(background.maintenance.runner()),
-        Arc::clone(&node.cluster_state),
-        Arc::clone(&node.store),
-    ));
-    let record_parity = server_node::parity_guard::record_parity(Arc::clone(&node));
-    background.tasks.spawn(record_parity);
-    let sinks = Arc::clone(&node.sources.sinks);
-    let service = RequestLogger::new(config.trust.proxies.clone(), Arc::clone(&reloadable), sinks);
-    tokio::spawn(reloadable.watch_settings());
+    let service = start_api(&config, api, rate_tx, &mut background);
     spawn_reporters(&node, ports.acceptor, started.previous_root.take());
     let service = Arc::new(ImportGate::new(&importer, service));
     ports
@@ -387,6 +366,46 @@ async fn run(
     tokio::join!(sources.sinks.audit.flush(), sources.notifier.flush());
     close(started).await;
     Ok(())
+}
+
+/// Starts the updater, and serves the admin requests of peers and operator commands.
+fn start_admin(
+    config: &Config,
+    node: &Arc<LocalNode>,
+    started: &StartedNode,
+    process: &Arc<Process>,
+    admin_server: &NodeAdminServer,
+) -> Arc<ClusterAdmin> {
+    let host = started.cluster_handle.as_ref().map(|handle| &*handle.host);
+    let updater = Updater::spawn(config, node, process);
+    admin_server.open(Arc::clone(node), Arc::clone(&updater), host);
+    Arc::new(ClusterAdmin::new(config, node, &updater))
+}
+
+/// Applies the runtime settings, and returns the service that follows them.
+fn start_api(
+    config: &Config,
+    api: ApiBuilder,
+    schedules: watch::Sender<MaintenanceConfig>,
+    background: &mut BackgroundTasks,
+) -> RequestLogger<Arc<Reloadable<ApiStack>>> {
+    let node = Arc::clone(&api.node);
+    let reloadable = Reloadable::new(config.clone(), &node.cluster_state, move |config| {
+        schedules.send_replace(config.maintenance);
+        apply_settings(&api.node, config);
+        api.build(config)
+    });
+    // Only now does the store have the storage classes of the runtime settings.
+    background.tasks.spawn(maintenance::run_parity(
+        Arc::clone(background.maintenance.runner()),
+        Arc::clone(&node.cluster_state),
+        Arc::clone(&node.store),
+    ));
+    let record_parity = server_node::parity_guard::record_parity(Arc::clone(&node));
+    background.tasks.spawn(record_parity);
+    tokio::spawn(Arc::clone(&reloadable).watch_settings());
+    let sinks = Arc::clone(&node.sources.sinks);
+    RequestLogger::new(config.trust.proxies.clone(), reloadable, sinks)
 }
 
 /// Starts the tasks that react to offline, full and appended drives.
