@@ -2,6 +2,7 @@
 
 import contextlib
 import datetime
+import http.server
 import json
 import os
 import shutil
@@ -10,11 +11,12 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from harness import KIB, MIB, PASSWORD, SECRET, USER, assert_equal, assert_error, body, layout, wait_until
+from harness import KIB, MIB, PASSWORD, SECRET, USER, Server, assert_equal, assert_error, body, layout, wait_until
 from harness.admin_api import admin_request
 from harness.advisor import findings, wait_for_findings
 from harness.drive_import import (
     DATA_DIR,
+    IMPORT_SECONDS,
     admin_client,
     backdate,
     import_status,
@@ -24,6 +26,7 @@ from harness.drive_import import (
     wait_for_result,
     wait_for_status,
 )
+from harness.events import Receiver
 from harness.healing import wipe_drive
 from harness.migration import Migration, assert_same, inventory, populate, put_foreign, set_versioning
 from harness.minio import NEEDS_MINIO, Minio
@@ -112,13 +115,51 @@ def test_everything_arrives_and_minio_still_serves_its_unchanged_files(shape):
         for user in ("alice", "bob", "alice-key", "root-key"):
             assert_equal(read_as(server, user), b"text", user)
         assert "requests_max=77" in migration("admin", "config", "get", "new", "api")
-        assert "compression enable" in str(status["notes"]), status
+        assert "no effect: compression" in str(status["notes"]), status
         assert f"Versions found: {status['versions']}." in findings(server)["import-not-freed"]["message"]
         assert all((drive / DATA_DIR / "sarsen.json").exists() for drive in minio.drives)
         wait_until("readiness is logged", lambda: "S3 API: ready" in server.log.read_text())
         server.stop()
         assert minio_files(minio.drives) == files
         assert_same(inventory(minio.start()), before)
+
+
+def test_stored_settings_apply_although_their_service_is_down_and_copies_cause_no_events():
+    with swap() as (minio, server), Receiver("hook") as hook:
+        bucket, sarsen = fill(minio, 3, KIB), Migration(minio, server)
+        sarsen("admin", "config", "set", "old", "notify_webhook:hook", f"endpoint={hook.url}")
+        sarsen("admin", "config", "set", "old", "storage_class", "standard=EC:1")
+        sarsen("admin", "user", "add", "old", "alice", SECRET)
+        sarsen("admin", "policy", "attach", "old", "consoleAdmin", "--user", "alice")
+        minio.stop()
+        rule = {"QueueConfigurations": [{"QueueArn": hook.arn, "Events": ["s3:ObjectCreated:*"]}]}
+        minio.start().client().put_bucket_notification_configuration(Bucket=bucket, NotificationConfiguration=rule)
+        sarsen("admin", "config", "set", "old", "api", "root_access=off")
+        minio.stop()
+        hook.is_up = False
+        server.spawn()
+        wait_until("the server is ready", server.is_ready, IMPORT_SECONDS)
+        hook.is_up = True
+        assert_error("InvalidAccessKeyId", server.client().list_buckets)
+        alice = {"user": "alice", "secret": SECRET}
+        assert_equal(admin_request(server, "GET", "parity/status", **alice)["configured"]["standard"], 1)
+        server.client(**alice).put_object(Bucket=bucket, Key="new")
+        assert_equal([record["s3"]["object"]["key"] for record in hook.wait_for(bucket, 1)], ["new"])
+
+
+class AllowingPlugin(http.server.BaseHTTPRequestHandler):
+    def do_POST(self):
+        self.rfile.read(int(self.headers.get("Content-Length", 0)))
+        self.send_response(200)
+        self.end_headers()
+        self.wfile.write(b'{"result": true}')
+
+
+def test_authorization_plugin_needs_acceptance():
+    with swap(1) as (minio, server), Receiver("plugin") as plugin:
+        plugin.RequestHandlerClass = AllowingPlugin
+        Migration(minio, server)("admin", "config", "set", "old", "policy_plugin", f"url={plugin.url}")
+        assert "setting policy_plugin url" in subjects(import_drives(minio, server, "incomplete"))
 
 
 def test_finished_import_does_not_run_again_and_replaced_drives_stay_nested():
@@ -145,16 +186,21 @@ def test_finished_import_does_not_run_again_and_replaced_drives_stay_nested():
             assert_equal(os.listdir(drive), [DATA_DIR])
 
 
-def test_explicit_data_directories_import_nothing_even_after_the_arguments_change():
+@pytest.mark.parametrize("use", ["bucket", "group"])
+def test_explicit_data_directories_import_nothing_even_after_the_arguments_change(use):
     with swap() as (minio, server):
         fill(minio, 1, KIB)
         server.drive_args = [drive / DATA_DIR for drive in minio.drives]
         assert_equal((bucket_names(server.start()), import_status(server)["phase"]), (set(), "none"))
-        server.client().create_bucket(Bucket="own")
+        if use == "group":
+            admin_request(server, "PUT", "update-group-members", b'{"group": "own", "members": []}')
+        else:
+            server.client().create_bucket(Bucket="own")
+        own = bucket_names(server)
         server.stop()
         minio.stop()
         server.drive_args = minio.drives
-        assert_equal((bucket_names(server.start()), import_status(server)["phase"]), ({"own"}, "none"))
+        assert_equal((bucket_names(server.start()), import_status(server)["phase"]), (own, "none"))
         admin_client(server).assert_fails("not started on MinIO's drives", "admin", "import", "free", "--yes", "new")
 
 
@@ -280,6 +326,7 @@ def test_later_writes_of_minio_are_noticed_and_added_without_undoing_those_of_cl
         server.stop()
 
         put(minio.start(), bucket, "late", b"from MinIO")
+        added = fill(minio, 1, KIB)
         Migration(minio, server)("admin", "user", "add", "old", "dave", SECRET)
         minio.stop()
         wait_for_findings(server.start(), "minio-has-written")
@@ -289,6 +336,7 @@ def test_later_writes_of_minio_are_noticed_and_added_without_undoing_those_of_cl
         sarsen("admin", "import", "repeat", "new")
         assert_equal((read(server, bucket, "late"), read(server, bucket, "1/1")), (b"from MinIO", b"from Sarsen"))
         assert_error("NoSuchKey", read, server, bucket, "0/0")
+        assert_equal(read(server, added, "0/0"), body(0, KIB))
         assert dropped not in bucket_names(server) and "dave" in sarsen("admin", "user", "list", "new")
         wait_until("the finding ends", lambda: "minio-has-written" not in findings(server))
 
@@ -308,11 +356,14 @@ def test_free_deletes_only_minios_files_and_survives_a_kill(drives):
         minio.stop()
         drive = minio.drives[0]
         foreign = [drive / "notes.txt", drive / ".hidden/xl.meta", drive / bucket / "part.1", server.home / "xl.meta"]
-        for path in foreign:
-            path.parent.mkdir(exist_ok=True)
-            path.write_text("mine")
         server.spawn()
         wait_for_result(server)
+        # The drives of other deployments.
+        nested = ["old/.minio.sys/config/xl.meta", "old/b/k/xl.meta", f"new/d/{DATA_DIR}/x", "new/d/b/k/xl.meta"]
+        foreign += [drive / name for name in nested]
+        for path in foreign:
+            path.parent.mkdir(parents=True, exist_ok=True)
+            path.write_text("mine")
         (drive / bucket / "link").symlink_to(server.home)
         sarsen.assert_fails("--yes", "admin", "import", "free", "new")
         assert_equal(import_status(server)["phase"], "complete")
@@ -324,11 +375,48 @@ def test_free_deletes_only_minios_files_and_survives_a_kill(drives):
         (drive / bucket / "link").unlink()
         assert all(path.read_text() == "mine" for path in foreign)
         markers = {drive / ".minio.sys/format.json" for drive in minio.drives}
-        assert_equal({path for path, digest in minio_files(minio.drives).items() if digest}, {*markers, *foreign[:3]})
+        left = {path for path, digest in minio_files(minio.drives).items() if digest}
+        assert_equal(left, {*markers, *foreign} - {server.home / "xl.meta"})
         server.stop()
         assert_minio_refuses(minio)
         assert all(json.loads(path.read_text())["format"] == "freed-by-sarsen" for path in markers)
         assert_same(inventory(server.start()), before)
+
+
+def test_free_needs_all_drives():
+    with swap() as (minio, server):
+        fill(minio, 3, KIB)
+        import_drives(minio, server)
+        server.stop()
+        drive, sarsen = minio.drives[0], admin_client(server)
+        files, away = minio_files(minio.drives), drive.rename(server.home / "away")
+        server.start()
+        sarsen.assert_fails(str(drive), "admin", "import", "free", "--yes", "new")
+        away.rename(drive)
+        assert minio_files(minio.drives) == files
+        layout.wait_until_online(server)
+        sarsen("admin", "import", "free", "--yes", "new")
+
+
+def test_plain_files_are_imported_and_only_those_are_freed(tmp_path):
+    """No packaged release still writes this mode, so the drive is made by hand."""
+    server = Server(1)
+    [drive] = server.drives
+    document = {"version": "1", "format": "fs", "id": "6f1d2c3e-0a4b-4c5d-8e9f-101112131415", "fs": {"version": "2"}}
+    files = {".minio.sys/format.json": json.dumps(document), "docs/a/b.txt": "b", "top.txt": "", "#recycle/old": ""}
+    for path in [*(drive / name for name in files), tmp_path / "moved/c.txt"]:
+        path.parent.mkdir(parents=True, exist_ok=True)
+        path.write_text(files.get(str(path.relative_to(drive, walk_up=True)), "c"))
+    with server:
+        sarsen = admin_client(server)
+        assert_equal(read(server, "docs", "a/b.txt"), b"b")
+        time.sleep(1)
+        (tmp_path / "moved").rename(drive / "moved")
+        sarsen.assert_fails("admin import repeat", "admin", "import", "free", "--yes", "new")
+        sarsen("admin", "import", "repeat", "new")
+        sarsen("admin", "import", "free", "--yes", "new")
+        assert_equal((read(server, "docs", "a/b.txt"), read(server, "moved", "c.txt")), (b"b", b"c"))
+        assert_equal(set(os.listdir(drive)), {".minio.sys", DATA_DIR, "top.txt", "#recycle"})
 
 
 def test_state_directory_inside_a_bucket_is_refused():

@@ -30,4 +30,4 @@ pub use objects::compare::{Comparison, Remedy, SiteBucket};
 pub use pass::run;
 pub use report::{Finding, FindingKind, Phase, Progress, Reporter};
 pub use standby::{PrimarySettings, SettingsCopier};
-pub use state::STATE_BUCKET;
+pub use state::{STATE_BUCKET, sealed_buckets};

@@ -87,6 +87,30 @@ async fn fetch(
     )))
 }
 
+/// Returns the buckets that a final pass from the deployment `source_id` has covered, or `None` if
+/// `target` has no record of it that the client's secret key decrypts.
+///
+/// # Errors
+///
+/// Fails if the record cannot be requested.
+pub async fn sealed_buckets(
+    target: &S3Client,
+    source_id: &str,
+) -> Result<Option<BTreeSet<String>>, Error> {
+    let request = ApiRequest::new(Method::GET, STATE_BUCKET, source_id);
+    let body = match target.send(&request).await {
+        Err(error) if error.is_not_found() => return Ok(None),
+        response => response?.body,
+    };
+    let json = decrypt_payload(target.require_secret()?, &body);
+    let record = json.and_then(|json| serde_json::from_slice::<Record>(&json).ok());
+    Ok(record.map(|record| {
+        let histories = record.histories.into_iter();
+        let sealed = histories.filter(|(_, history)| history.seal.is_some());
+        sealed.map(|(name, _)| name).collect()
+    }))
+}
+
 fn store_request(client: &S3Client, source_id: &str, record: &Record) -> Result<ApiRequest, Error> {
     let json = serde_json::json!(record).to_string();
     let body = encrypt_request(client.require_secret()?, json.as_bytes())?;

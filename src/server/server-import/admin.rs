@@ -63,8 +63,7 @@ impl Importer {
         self.check_stopped(reports)?;
         if id != status.list_id {
             return Err(
-                "this is not the ID of the current list; review `sarsen admin import \
-                        status` again"
+                "this is not the ID of the current list; review `sarsen admin import status` again"
                     .to_owned(),
             );
         }
@@ -119,6 +118,7 @@ impl Importer {
                 "these nodes do not respond, or are still reading their drives: {nodes}"
             ));
         }
+        self.check_drives_online()?;
         self.check_stopped(reports)?;
         if !status.changed_drives.is_empty() {
             return Err(status.next_step.clone());
@@ -129,12 +129,6 @@ impl Importer {
                  `sarsen admin import status`; to delete that too, add --discard {}",
                 record.missing.count, status.list_id
             ));
-        }
-        let health = self.node.assess();
-        if !health.is_readable {
-            return Err(
-                "Sarsen cannot read all of its objects; bring its drives back first".to_owned(),
-            );
         }
         Ok(())
     }

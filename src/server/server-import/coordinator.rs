@@ -11,7 +11,7 @@ use support::Backoff;
 use types::NodeId;
 
 use crate::findings::finding;
-use crate::importer::{Importer, POLL_INTERVAL};
+use crate::importer::{Importer, POLL_INTERVAL, warn_of_earlier_use};
 use crate::pass::Outcome;
 use crate::peers::{Detail, FreeingStep, changed_drives, have_reached};
 
@@ -77,6 +77,10 @@ impl Importer {
         match self.run_pass(&mut record).await {
             Ok(Outcome::Superseded) => return Ok(()),
             Ok(Outcome::NoMinio) => record.phase = ImportPhase::Freed,
+            Ok(Outcome::InUse) => {
+                warn_of_earlier_use();
+                record.phase = ImportPhase::None;
+            }
             Ok(Outcome::Finished(nodes)) => {
                 *left_out = Some(nodes);
                 let is_held = record.phase == ImportPhase::Importing && record.missing.count > 0;

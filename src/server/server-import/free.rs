@@ -57,6 +57,12 @@ pub(crate) fn bucket_directories(drive: &Path) -> io::Result<Vec<PathBuf>> {
     Ok(directories)
 }
 
+/// Returns whether a directory inside a drive is itself the drive of some deployment.
+pub(crate) fn is_nested_drive(directory: &Path) -> bool {
+    let has = |name| directory.join(name).symlink_metadata().is_ok();
+    has(SYSTEM_BUCKET) || has(SARSEN_DIR)
+}
+
 /// Makes MinIO refuse a drive, unless that is absent or belongs to another deployment than `source`.
 pub(crate) fn disable(drive: &Path, source: &str) -> io::Result<()> {
     let format = Format::read(drive);
@@ -103,6 +109,11 @@ pub(crate) fn delete(drive: &Path) -> io::Result<()> {
 
 /// Deletes MinIO's files below `directory`. Other files stay, with the directories beside them.
 fn delete_objects(directory: &Path, format: &Format) -> io::Result<()> {
+    if is_nested_drive(directory) {
+        let directory = directory.display();
+        tracing::warn!(%directory, "not freeing a directory that looks like another drive");
+        return Ok(());
+    }
     let name = directory.file_name().unwrap_or_default();
     let has_shards =
         name.len() == UUID_LEN || name == "legacy" || directory.join("xl.json").exists();

@@ -64,14 +64,28 @@ pub(crate) struct MinioDrive {
 
 /// Returns whether a deployment has neither had an import, nor holds anything of its clients.
 fn is_unused(state: &State) -> bool {
-    state.import.phase == ImportPhase::None
+    state.import.revision == 0
         && state.format_level >= FormatLevel::V10
         && state.generation == 0
-        && state.buckets.is_empty()
-        && state.identities.users.is_empty()
-        && state.identities.policies.is_empty()
-        && state.identities.service_accounts.is_empty()
+        && is_empty(state)
+}
+
+/// Returns whether a deployment has nothing that a pass could overwrite.
+pub(crate) fn is_empty(state: &State) -> bool {
+    let identities = &state.identities;
+    state.buckets.is_empty()
+        && identities.users.is_empty()
+        && identities.groups.is_empty()
+        && identities.policies.is_empty()
+        && identities.service_accounts.is_empty()
         && !state.is_standby()
+}
+
+pub(crate) fn warn_of_earlier_use() {
+    tracing::warn!(
+        "not importing MinIO's drives, because this deployment was in use before; copy from a \
+         running MinIO with `sarsen migrate`"
+    );
 }
 
 impl Importer {
@@ -295,10 +309,7 @@ impl Importer {
         if self.phase() == ImportPhase::None
             && self.report(Detail::Activity).await.activity.has_minio
         {
-            tracing::warn!(
-                "not importing MinIO's drives, because this deployment was in use before; copy \
-                 from a running MinIO with `sarsen migrate`"
-            );
+            warn_of_earlier_use();
         }
         loop {
             match self.phase() {
@@ -320,6 +331,9 @@ impl Importer {
     /// still start on the drives of any other.
     async fn free_drives(&self) -> Result<(), String> {
         let reached = self.work.lock().freeing;
+        if reached < FreeingStep::Deleted {
+            self.check_drives_online()?;
+        }
         let step = match reached {
             FreeingStep::None => {
                 // This node may have been stopped since the request, and MinIO started.
@@ -351,6 +365,25 @@ impl Importer {
             FreeingStep::Deleted => return Ok(()),
         };
         self.work.lock().freeing = step;
+        Ok(())
+    }
+
+    /// Fails unless Sarsen's copy has its full redundancy. An offline drive is also not searched for
+    /// MinIO's later writes.
+    pub(crate) fn check_drives_online(&self) -> Result<(), String> {
+        let drives = self.minio_drives();
+        let offline = drives.iter().filter(|drive| !drive.is_online);
+        let names = Vec::from_iter(offline.map(|drive| self.drive_name(drive.node, &drive.path)));
+        if !names.is_empty() {
+            let names = names.join(", ");
+            return Err(format!(
+                "these drives are offline; bring them back, replace them or remove them: {names}"
+            ));
+        }
+        let health = self.node.assess();
+        if !health.is_readable || health.healing_drives > 0 {
+            return Err("drives are offline or being rebuilt; see `sarsen doctor`".to_owned());
+        }
         Ok(())
     }
 

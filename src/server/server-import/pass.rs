@@ -7,23 +7,22 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use admin_types::import::{ImportFinding, ImportList, ImportPhase};
-use auth::{SecretKey, decrypt_payload};
+use auth::SecretKey;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use cluster_state::{ImportRecord, MINIO_DEFAULT_CREDENTIAL};
-use http::Method;
 use http_client::CertVerifier;
 use migrate::{OwnData, Phase, Reporter, STATE_BUCKET};
 use minio_drives::{Deployment, Secrets};
 use minio_source::{Obstacle, Source, Survey};
 use parking_lot::Mutex;
-use s3_client::{ApiRequest, Endpoint, S3Client, TransportOptions};
+use s3_client::{Endpoint, S3Client, TransportOptions};
 use server_host::clock_ms;
 use tokio::time::{Instant, sleep};
-use types::{BucketName, NodeId, format_size};
+use types::{NodeId, format_size};
 
 use crate::findings::{Findings, finding};
-use crate::importer::{Importer, POLL_INTERVAL};
+use crate::importer::{Importer, POLL_INTERVAL, is_empty};
 use crate::peers::{Detail, Reports, highest};
 use crate::progress::{Meter, format_time};
 
@@ -50,6 +49,8 @@ pub(crate) enum Outcome {
     Finished(Vec<NodeId>),
     /// No drive holds anything of MinIO.
     NoMinio,
+    /// A client has stored something before the first pass, which would overwrite it.
+    InUse,
     /// Another node coordinates, or the operator has changed the record.
     Superseded,
 }
@@ -88,6 +89,10 @@ impl Importer {
         let source = source.unwrap_or(UNNAMED_SOURCE);
         if !record.source.is_empty() && record.source != source {
             return Err("the drives hold another MinIO deployment than before".to_owned());
+        }
+        // A node that was not started for the import serves clients until it has applied the record.
+        if record.source.is_empty() && !is_empty(&self.node.cluster_state.view()) {
+            return Ok(Outcome::InUse);
         }
         if record.source != source || moves && !record.has_moved {
             source.clone_into(&mut record.source);
@@ -258,9 +263,8 @@ impl Pass<'_> {
             self.check_space(self.meter.survey.versions, self.meter.survey.bytes)?;
         }
         let mut options = self.options();
-        if self.record.phase == ImportPhase::Merging {
-            self.check_record_readable(&target).await?;
-            options.buckets = self.select_buckets(&source, &mut found).await?;
+        if self.is_in_use() {
+            options.buckets = self.select_buckets(&source, &target, &mut found).await?;
         }
         drop(source);
         let mut previous_failures = u64::MAX;
@@ -408,37 +412,32 @@ impl Pass<'_> {
         }
     }
 
-    /// Fails unless the engine can tell what clients have deleted from what MinIO has added.
-    async fn check_record_readable(&self, target: &S3Client) -> Result<(), String> {
-        let request = ApiRequest::new(Method::GET, STATE_BUCKET, &self.record.source);
-        let body = match target.send(&request).await {
-            Err(error) if error.is_not_found() => Default::default(),
-            response => response.map_err(text)?.body,
-        };
-        let secret = target.require_secret().map_err(text)?;
-        decrypt_payload(secret, &body).map(drop).ok_or_else(|| {
-            format!(
-                "its record in the bucket `{STATE_BUCKET}` is gone, or root's password has changed, \
-                 so deleted objects would return. Start MinIO on another port, and use `sarsen \
-                 migrate --merge --previous-secret-key`"
-            )
-        })
-    }
-
     /// Returns MinIO's buckets without those that clients have deleted, or none if that is all.
+    ///
+    /// Fails unless the engine can tell what clients have deleted from what MinIO has added.
     async fn select_buckets(
         &self,
         source: &Source,
+        target: &S3Client,
         findings: &mut Findings,
     ) -> Result<BTreeSet<String>, String> {
+        let sealed = migrate::sealed_buckets(target, &self.record.source).await;
+        let sealed = match sealed.map_err(text)? {
+            None if self.record.phase == ImportPhase::Merging => {
+                return Err(format!(
+                    "its record in the bucket `{STATE_BUCKET}` is gone, or root's password has \
+                     changed, so deleted objects would return. Start MinIO on another port, and use \
+                     `sarsen migrate --merge --previous-secret-key`"
+                ));
+            }
+            sealed => sealed.unwrap_or_default(),
+        };
         let client = source.client().map_err(text)?;
         let all = client.list_buckets().await.map_err(text)?;
         let state = self.importer.node.cluster_state.view();
-        let (deleted, kept): (Vec<_>, Vec<_>) = all.into_iter().partition(|(name, created)| {
-            created.as_millis() <= self.record.covered_ms
-                && BucketName::parse(name).is_ok()
-                && !state.buckets.contains_key(name)
-        });
+        let (deleted, kept): (Vec<_>, Vec<_>) = all
+            .into_iter()
+            .partition(|(name, _)| sealed.contains(name) && !state.buckets.contains_key(name));
         for (name, _) in &deleted {
             let message = "was deleted from Sarsen, and is not imported again";
             findings.add_missing(&finding(format!("bucket {name}"), message));
