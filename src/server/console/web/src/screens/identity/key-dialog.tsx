@@ -44,7 +44,7 @@ export function KeyDialog({ existing, canSelectOwner, ...props }: Props) {
     const policy = isRestricted ? parsePolicy(policyText) : undefined;
     if (isRestricted && !policy?.Statement.length)
       throw new Error(
-        "The policy is empty or is not valid JSON. Correct it, or remove the restriction.",
+        "The policy is empty, is not valid JSON, or repeats a key. Correct it, or remove the restriction.",
       );
     if (existing && shown) {
       const { accessKey } = existing;

@@ -27,14 +27,24 @@ export function createPolicy(statements: Statement[] = []): Policy {
   return { Version: "2012-10-17", Statement: statements };
 }
 
-/** Returns `undefined` unless the text has the shape of a policy. Blank text is an empty one. */
+/** Counts the keys of all objects in valid JSON. */
+function countKeys(json: string): number {
+  const strings = json.match(/"(?:[^"\\]|\\.)*"\s*:?/g) ?? [];
+  return strings.filter((string) => string.endsWith(":")).length;
+}
+
+/**
+ * Returns `undefined` unless the text has the shape of a policy, and repeats no key, since only the
+ * last value would remain. Blank text is an empty policy.
+ */
 export function parsePolicy(text: string): Policy | undefined {
   if (!text.trim()) return createPolicy();
   const isObject = (value: unknown) => typeof value === "object" && value && !Array.isArray(value);
   try {
     const policy = JSON.parse(text);
     const statements = asList<Statement>(policy.Statement);
-    return policy.Statement && statements.every(isObject)
+    const isWhole = countKeys(text) === countKeys(JSON.stringify(policy));
+    return isWhole && policy.Statement && statements.every(isObject)
       ? { ...policy, Statement: statements }
       : undefined;
   } catch {
