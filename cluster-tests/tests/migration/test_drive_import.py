@@ -105,13 +105,15 @@ def test_everything_arrives_and_minio_still_serves_its_unchanged_files(shape):
         populate(migration)
         migration("admin", "config", "set", "old", "api", "requests_max=77")
         migration("admin", "config", "set", "old", "compression", "enable=on")
-        before = inventory(minio)
+        before, buckets = inventory(minio), bucket_names(minio)
         minio.stop()
         files = minio_files(minio.drives)
         assert server.passes_check() and not (minio.drives[0] / DATA_DIR).exists()
         server.spawn()
         status = wait_for_result(server)
         assert_same(inventory(server), before)
+        assert_equal(bucket_names(server), buckets)
+        assert_equal({it["name"] for it in admin_request(server, "GET", "accountinfo")["Buckets"]}, buckets)
         for user in ("alice", "bob", "alice-key", "root-key"):
             assert_equal(read_as(server, user), b"text", user)
         assert "requests_max=77" in migration("admin", "config", "get", "new", "api")
@@ -219,6 +221,9 @@ def test_running_minio_blocks_the_import_until_it_stops(load):
         wait_for_status(server, "MinIO is noticed", is_blocked, 90)
         assert_closed(server, bucket)
         assert "MinIO is running" in server.log.read_text()
+        set_alias = ("alias", "set", "other", f"http://{server.address}", USER)
+        admin_client(server)(*set_alias, PASSWORD)
+        assert_equal(admin_client(server).run(*set_alias, "not-the-password")[0], 1)
         minio.client().delete_object(Bucket=bucket, Key="1/1")
         put(minio, bucket, "late")
         before = inventory(minio)
@@ -290,15 +295,32 @@ def test_incomplete_import_serves_only_after_its_list_is_accepted(tmp_path):
         assert f"Missing: {bucket}/0/0" in sarsen("admin", "import", "status", "new")
 
 
-def test_lifecycle_rules_wait_for_the_operator():
+def add_due_version(minio, server, *filters):
+    """Returns a bucket with a lifecycle rule that MinIO has not applied yet."""
+    bucket = minio.bucket()
+    set_versioning(minio.client(), bucket, "Enabled")
+    old = datetime.datetime.now(datetime.UTC) - datetime.timedelta(days=30)
+    put_foreign(minio, bucket, "old", b"data", mtime=old.strftime("%Y-%m-%dT%H:%M:%SZ"))
+    Migration(minio, server)("ilm", "rule", "add", f"old/{bucket}", "--expire-days", "2", *filters)
+    return bucket
+
+
+@pytest.mark.parametrize("moves", [False, True])
+def test_rule_that_became_due_is_applied_while_minio_keeps_its_files(moves):
     with swap() as (minio, server):
-        bucket, s3 = minio.bucket(), minio.client()
-        set_versioning(s3, bucket, "Enabled")
-        old = datetime.datetime.now(datetime.UTC) - datetime.timedelta(days=30)
-        put_foreign(minio, bucket, "old", b"data", mtime=old.strftime("%Y-%m-%dT%H:%M:%SZ"))
+        bucket = add_due_version(minio, server)
+        server.variables["SARSEN_IMPORT_MOVE"] = "on" if moves else "off"
+        status = import_drives(minio, server, "incomplete" if moves else "complete")
+        assert "the lifecycle rules would expire" in str(status["notes"]), status
+        if not moves:
+            assert server.client().get_bucket_lifecycle_configuration(Bucket=bucket)["Rules"]
+
+
+def test_rule_that_minio_reads_differently_waits_for_the_operator():
+    with swap() as (minio, server):
         damaged = fill(minio, 1, MIB)
         damage(minio, damaged, "0/0")
-        Migration(minio, server)("ilm", "rule", "add", f"old/{bucket}", "--expire-days", "2")
+        bucket = add_due_version(minio, server, "--size-lt", "1MiB")
         server.variables["SARSEN_LIFECYCLE_DAY"] = "1s"
         assert f"lifecycle of bucket {bucket}" in subjects(import_drives(minio, server, "incomplete"))
         sarsen = admin_client(server)

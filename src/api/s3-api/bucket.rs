@@ -38,7 +38,8 @@ pub(crate) async fn list(
     let mut buckets = Vec::new();
     let mut truncated = false;
     for (name, bucket) in req.state.buckets.iter().filter(|_| in_region) {
-        if !name.starts_with(&op.prefix) || name.as_str() <= after {
+        let is_selected = name.starts_with(&op.prefix) && name.as_str() > after;
+        if !is_selected || req.state.import.hides_bucket(name) {
             continue;
         }
         let is_visible = || BucketName::parse(name).is_ok_and(|name| req.can_see_bucket(&name));

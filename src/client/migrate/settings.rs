@@ -345,7 +345,8 @@ impl Settings {
     }
 
     /// Withholds the lifecycle rules that would expire versions as soon as they are applied. The
-    /// source has kept those versions, and may read the rules differently.
+    /// source has kept those versions, and may read the rules differently. A stopped source is
+    /// bound to be late, so its ordinary rules apply as long as it has the originals.
     pub(crate) async fn withhold_due_rules(
         &mut self,
         context: &Context,
@@ -354,12 +355,15 @@ impl Settings {
         if context.options.applies_due_rules || context.copier.target_kind != ServerKind::Sarsen {
             return Ok(());
         }
+        let options = &context.options;
+        let is_late =
+            options.source_is_stopped && options.own_data == OwnData::Overwrite && !options.moves;
         for name in &self.buckets {
             let setting = Setting::Bucket(name.clone(), SettingKind::Lifecycle);
             if let Some(rules) = self.intended(&setting, Stage::AfterCopy).flatten()
-                && self.decide(&setting, Some(rules), state, context.options.own_data)
-                    == Action::Change
+                && self.decide(&setting, Some(rules), state, options.own_data) == Action::Change
                 && bucket::report_due_versions(context, name, rules).await?
+                && (!is_late || bucket::has_disputed_rule(rules))
             {
                 let reason = "it would expire versions at once that the source has kept. Correct the \
                               rules there, or add --apply-lifecycle";

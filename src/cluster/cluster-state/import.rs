@@ -1,5 +1,6 @@
 //! The record of the import of MinIO's drives (`docs/internals/replication.md`).
 
+use admin_types::buckets::MIGRATION_BUCKET;
 use admin_types::import::{ImportList, ImportOptions, ImportPhase};
 use serde::{Deserialize, Serialize};
 
@@ -36,6 +37,12 @@ pub struct ImportRecord {
 impl ImportRecord {
     pub(crate) fn is_initial(&self) -> bool {
         self.revision == 0
+    }
+
+    /// Returns whether a bucket holds the import's own record. Listings omit it, so that clients see
+    /// the same buckets as on MinIO.
+    pub fn hides_bucket(&self, name: &str) -> bool {
+        name == MIGRATION_BUCKET && !matches!(self.phase, ImportPhase::None | ImportPhase::Freed)
     }
 }
 

@@ -58,6 +58,9 @@ pub async fn describe_account(
     };
     let mut buckets = Vec::new();
     for (name, bucket) in &ctx.state.buckets {
+        if ctx.state.import.hides_bucket(name) {
+            continue;
+        }
         let entry = ctx
             .requester
             .decide_listed(bucket, || describe(name, bucket));

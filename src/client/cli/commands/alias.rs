@@ -5,7 +5,7 @@ use std::io::stdin;
 use clap::Subcommand;
 use clap::builder::PossibleValue;
 use http::Method;
-use s3_client::ApiRequest;
+use s3_client::{AdminRequest, ApiRequest};
 use serde_json::json;
 
 use crate::config::{Alias, is_valid_alias};
@@ -187,7 +187,16 @@ async fn set(
     }
     let client = session.new_client(&name, &entry)?;
     if should_test {
-        match client.send(&ApiRequest::service(Method::GET, "")).await {
+        let result = match client.send(&ApiRequest::service(Method::GET, "")).await {
+            // Only a few routes respond during an import of MinIO's drives.
+            Err(error) if error.code() == "XMinioServerNotInitialized" => {
+                AdminRequest::new(&client, Method::GET, "import/status")
+                    .send()
+                    .await
+            }
+            result => result.map(drop),
+        };
+        match result {
             // Valid credentials may lack permission to list buckets.
             Err(error) if error.code() != "AccessDenied" => return Err(error.into()),
             _ => {}

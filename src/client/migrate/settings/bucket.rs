@@ -468,6 +468,12 @@ pub(super) async fn report_due_versions(
     Ok(count > 0)
 }
 
+/// Returns whether lifecycle `rules` have an element that selects other versions on MinIO.
+pub(super) fn has_disputed_rule(rules: &Entry) -> bool {
+    let elements = ["<ObjectSize", "<DelMarkerExpiration"];
+    elements.iter().any(|it| rules.document.contains(it))
+}
+
 /// Returns the name of the master key in an encryption setting.
 pub(super) fn master_key(entry: &Entry) -> Option<String> {
     let config = s3_types::parse_encryption(entry.document.as_bytes()).ok()?;
