@@ -39,7 +39,7 @@ fn walk(root: &Path, directory: &Path, files: &mut Vec<Source>) {
         let name = path.file_name().unwrap().to_string_lossy().into_owned();
         if path.is_dir() && !ignored.contains(&name.as_str()) {
             walk(root, &path, files);
-        } else if path.is_file() && name != "Cargo.lock" {
+        } else if path.is_file() && name != "Cargo.lock" && name != ".git" {
             // Skip binary files.
             let Ok(text) = fs::read_to_string(&path) else {
                 continue;
