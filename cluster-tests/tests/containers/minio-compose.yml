@@ -1,9 +1,13 @@
 # Four MinIO nodes behind nginx, in the shape that most deployments have. Nothing but IMAGE changes
-# for Sarsen. Root has MinIO's default credentials.
+# for Sarsen.
 x-node: &node
   image: ${IMAGE}
   command: server --console-address ":9001" http://minio{1...4}/data{1...2}
+  restart: unless-stopped
   expose: ["9000", "9001"]
+  environment:
+    MINIO_ROOT_USER: ${MINIO_ROOT_USER}
+    MINIO_ROOT_PASSWORD: ${MINIO_ROOT_PASSWORD}
   healthcheck:
     test: ["CMD", "mc", "ready", "local"]
     interval: 5s

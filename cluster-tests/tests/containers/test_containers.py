@@ -496,7 +496,7 @@ class MinioCompose:
 
     def __init__(self):
         self.proxy, self.console = Endpoint("127.0.0.1", free_port()), f"127.0.0.1:{free_port()}"
-        self.proxy.client = functools.partial(self.proxy.client, secret="minioadmin", user="minioadmin")
+        self.proxy.client = functools.partial(self.proxy.client, secret=PASSWORD, user=USER)
         self.image = "sarsen-test-minio"
         self.log = ServerLog("minio-compose", lambda: self("logs", "--no-color"))
 
@@ -511,8 +511,21 @@ class MinioCompose:
         self.image = image
         self("up", "--detach")
         nodes = self("ps", "--quiet", *(f"minio{number}" for number in "1234")).split()
-        inspect = ["docker", "inspect", "--format", "{{.Config.Image}} {{.State.Health.Status}}", *nodes]
-        wait_until(f"{image} is healthy", lambda: run(*inspect) == f"{image} healthy\n" * 4, within=300)
+        inspect = [
+            "docker",
+            "inspect",
+            "--format",
+            "{{.RestartCount}} {{.Config.Image}} {{.State.Health.Status}}",
+            *nodes,
+        ]
+
+        def is_healthy():
+            states = [line.split() for line in run(*inspect).splitlines()]
+            # A node of MinIO sometimes exits in its first start.
+            assert image != "sarsen" or all(it[0] == "0" for it in states), self("logs", "--no-color", "--tail", "10")
+            return [it[1:] for it in states] == [[image, "healthy"]] * 4
+
+        wait_until(f"{image} is healthy", is_healthy, within=300)
 
     def close(self):
         self.log.close()
@@ -537,7 +550,7 @@ def test_compose_file_of_minio_works_after_a_change_of_image(tmp_path):
         s3.delete_object(Bucket="photos", Key="k0")
         put_multipart(s3, "photos", "parts")
         commands = (
-            "mc alias set own http://localhost:9000 minioadmin minioadmin"
+            f"mc alias set own http://localhost:9000 {USER} {PASSWORD}"
             f" && mc admin user add own ann {SECRET} && mc admin policy attach own readwrite --user ann"
         )
         compose("exec", "-T", "minio1", "sh", "-c", commands)
