@@ -140,11 +140,11 @@ test_cluster() { shard -n 2 -m 'not timing' tests/cluster; }
 test_import() {
     local releases=(2025.01.20.14.49.07 2024.12.18.13.15.44 2024.02.06.21.36.22 2023.08.23.10.07.06)
     local release=${releases[part - 1]} selection=()
-    local prefix=$PWD/.tools/minio-releases/$release
+    local prefix=$PWD/.tools/minio-releases/${release:0:7}
     [ -x "$prefix/bin/minio" ] || install_conda "$prefix" "minio-server=$release" ||
         fail "could not install MinIO $release with micromamba"
     [ "$part" = 1 ] || selection=(-k 'not on_a_cluster')
-    MINIO=$prefix/bin/minio pytest tests/migration/test_import_model.py "${selection[@]}"
+    MINIO=$prefix/bin/minio pytest tests/migration/test_{import_model,key_expiry}.py "${selection[@]}"
 }
 
 test_clients() {
