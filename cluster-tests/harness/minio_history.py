@@ -9,7 +9,7 @@ from botocore.exceptions import ClientError
 
 from harness import KIB, MIB, SECRET, USER
 from harness.admin_api import admin_request
-from harness.bucket_model import KEYS, BucketModel
+from harness.bucket_model import BucketModel
 from harness.lifecycle import put_rules, rule
 from harness.migration import UNTIL, inventory, list_versions
 from harness.minio import KMS_KEY_NAME
@@ -74,16 +74,21 @@ class StorageModel(BucketModel):
         uploaded = upload_parts(s3, self.name, key, upload, parts, **checksum)
         self.add(key, complete_upload(s3, self.name, key, upload, uploaded), b"".join(pieces), *attributes)
 
+    def create(self, s3):
+        super().create(s3)
+        for key in ("private/probe", "public/probe"):
+            s3.put_object(Bucket=self.name, Key=key, Body=b"probe")
+        (data, *_), self.replaced = self.new_object()
+        # MinIO 2024.02 can fail to return the tags of an object that was copied onto itself.
+        self.replaced.pop("Tagging", None)
+        s3.put_object(Bucket=self.name, Key="replaced", Body=data, **self.replaced)
+
     def replace_metadata(self, s3):
-        """Writes an object and copies it onto itself, for which MinIO can keep its shards."""
-        (data, _, tags), options = self.new_object()
-        target = {"Bucket": self.name, "Key": self.rng.choice(KEYS)}
-        self.add(target["Key"], s3.put_object(**target, Body=data, **options), data, options["Metadata"], tags)
+        """Copies an object onto itself, for which MinIO can keep its shards."""
         # With another content type, MinIO can forget that the data is compressed.
-        options = {name: options[name] for name in options.keys() - {"Tagging", "ChecksumAlgorithm"}}
-        options["Metadata"] = {"replaced": str(len(self.log))}
-        response = s3.copy_object(**target, CopySource=target, MetadataDirective="REPLACE", **options)
-        self.add(target["Key"], response, data, options["Metadata"], tags)
+        options = self.replaced | {"Metadata": {"n": "replaced"}, "MetadataDirective": "REPLACE"}
+        options.pop("ChecksumAlgorithm", None)
+        s3.copy_object(Bucket=self.name, Key="replaced", CopySource=f"{self.name}/replaced", **options)
 
 
 class History:
@@ -113,6 +118,8 @@ class History:
         self.client("rb", "--force", f"old/{self.models.pop().name}")
         self.add_bucket("toggled", self.rng.choice([None, "late"]))
         self.run()
+        for model in self.models:
+            model.replace_metadata(self.s3)
         retention = {"DefaultRetention": {"Mode": "GOVERNANCE", "Days": self.rng.randrange(1, 99)}}
         self.s3.put_object_lock_configuration(
             Bucket=self.models[KINDS.index("locked")].name,
@@ -123,15 +130,12 @@ class History:
         model = StorageModel(name or f"bucket-{len(self.models)}", self.rng, kind)
         model.create(self.s3)
         self.models.append(model)
-        for key in ("private/probe", "public/probe"):
-            self.s3.put_object(Bucket=model.name, Key=key, Body=b"probe")
 
     def run(self):
         for model in self.models:
             for _ in range(3):
                 self.change_setting(model.name)
-                model.run(self.s3, 7)
-                model.replace_metadata(self.s3)
+                model.run(self.s3, 8)
         for _ in range(10):
             self.change_identity()
 
@@ -251,7 +255,8 @@ def optional_attributes(server, buckets):
             target = {"Bucket": bucket, "Key": key, "VersionId": version}
             head = s3.head_object(**target, ChecksumMode="ENABLED")
             for name in ("ServerSideEncryption", "ChecksumCRC32", "ChecksumSHA256"):
-                if name in head:
+                # MinIO gives the copy of a multipart upload the checksum of parts that it does not have.
+                if name in head and ("-" in etag or "-" not in head[name]):
                     found[f"{name} of {bucket}/{key}@{version}"] = head[name].partition("-")[0]
             if "-" in etag:
                 found[f"first part of {bucket}/{key}@{version}"] = s3.head_object(**target, PartNumber=1)[

@@ -132,8 +132,9 @@ def test_history_on_four_damaged_drives_survives_ten_kills(kinds, rng, tmp_path)
         check_import(minio, minio, [server], [damage], rng)
 
 
+@pytest.mark.root
 def test_history_on_a_cluster_with_two_damaged_pools_survives_ten_kills(rng, tmp_path):
-    with Lab(2, 4) as lab, MinioCluster(lab, pools=True, kms=True, variables=COMPRESSION) as minio:
+    with Lab(2, 4, network=True) as lab, MinioCluster(lab, pools=True, kms=True, variables=COMPRESSION) as minio:
         damages = [
             Damage(node.drives, [kind, "rotten"], rng, tmp_path / kind)
             for node, kind in zip(lab.nodes, ["stale", "wiped"], strict=True)
