@@ -295,6 +295,19 @@ def test_incomplete_import_serves_only_after_its_list_is_accepted(tmp_path):
         assert f"Missing: {bucket}/0/0" in sarsen("admin", "import", "status", "new")
 
 
+def test_default_credential_of_minio_is_not_taken_over():
+    with swap(1) as (minio, server):
+        bucket = fill(minio, 1, KIB)
+        minio.stop()
+        backdate(minio.drives)
+        server.variables |= {"SARSEN_DEV": "off", "SARSEN_ROOT_USER": "", "SARSEN_ROOT_PASSWORD": ""}
+        server.spawn()
+        wait_until("the import ends", lambda: "S3 API: ready" in server.log.read_text(), IMPORT_SECONDS)
+        assert "Clients that use MinIO's default, minioadmin, need a new credential" in server.log.read_text()
+        default = server.client("minioadmin", "minioadmin")
+        assert_error("InvalidAccessKeyId", default.get_object, Bucket=bucket, Key="0/0")
+
+
 def add_due_version(minio, server, *filters):
     """Returns a bucket with a lifecycle rule that MinIO has not applied yet."""
     bucket = minio.bucket()

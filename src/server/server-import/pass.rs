@@ -298,6 +298,11 @@ impl Pass<'_> {
 
     fn initial_findings(&self) -> Findings {
         let mut findings = Findings::default();
+        if self.importer.config.root.is_none() && self.record.phase == ImportPhase::Importing {
+            let message = "is generated, because MINIO_ROOT_USER and MINIO_ROOT_PASSWORD are not \
+                           set. Clients that use MinIO's default, minioadmin, need a new credential";
+            findings.add_note(&finding("the root credential", message));
+        }
         for drive in self.deployment.unused_drives() {
             let message = format!("was not read: {}", drive.reason);
             findings.add_note(&finding(format!("drive {}", drive.name), message));

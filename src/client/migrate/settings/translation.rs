@@ -46,10 +46,16 @@ impl Translations {
         };
         let blocked = members_of_disabled_groups(source);
         if !blocked.is_empty() && blocks_disabled_groups(context).await? {
+            // The drives do not show which release has last run on them.
+            let (server, remedy) = if context.options.source_is_stopped {
+                ("a current MinIO", "run `sarsen admin user enable`")
+            } else {
+                ("MinIO", "remove them from that group there")
+            };
             for (user, group) in blocked {
                 let reason = format!(
-                    "MinIO denies everything to the members of the disabled group {group}. If the \
-                     user should have access, remove them from that group there"
+                    "{server} denies everything to the members of the disabled group {group}. If \
+                     the user should have access, {remedy}"
                 );
                 let user = Setting::Identity(IdentityKind::User, user);
                 this.disable(source, &user, FindingKind::Warning, &reason);

@@ -111,7 +111,7 @@ pub enum ClusterError {
     /// No root credential is configured, so nodes cannot authenticate each other.
     #[error(
         "cluster nodes authenticate each other with the root credential: set MINIO_ROOT_USER and \
-         MINIO_ROOT_PASSWORD to the same values on all nodes"
+         MINIO_ROOT_PASSWORD to the same values on all nodes. Unlike MinIO, Sarsen has no default"
     )]
     NoCredential,
     /// The arguments name no peers, and the registry has another address for this node.
