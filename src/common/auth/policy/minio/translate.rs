@@ -60,6 +60,7 @@ enum Purpose {
 impl MinioPolicy {
     /// Returns the policy that grants nothing here that this one withheld on MinIO, or `None` if it
     /// needs no change. With `adds`, it also grants what MinIO implied, if that fits the size limit.
+    /// A bucket policy gets no such grants: `mc anonymous set none` would leave them in force.
     ///
     /// All policies of a caller need the same `adds`.
     pub fn translate(&self, adds: bool) -> Option<Translation> {
@@ -99,7 +100,8 @@ impl MinioPolicy {
             }
         };
         let mut translation = build(Purpose::Grant);
-        if translation.document.as_ref().map_or(0, String::len) > Policy::LEN_MAX {
+        let len = translation.document.as_ref().map_or(0, String::len);
+        if self.kind == PolicyKind::Bucket || len > Policy::LEN_MAX {
             translation = build(Purpose::Replacement);
         }
         (!translation.changes.is_empty()).then_some(translation)
