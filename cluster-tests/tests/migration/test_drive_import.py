@@ -6,6 +6,7 @@ import http.server
 import json
 import os
 import shutil
+import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
 
@@ -29,7 +30,7 @@ from harness.drive_import import (
 from harness.events import Receiver
 from harness.healing import wipe_drive
 from harness.migration import Migration, assert_same, inventory, populate, put_foreign, set_versioning
-from harness.minio import NEEDS_MINIO, Minio
+from harness.minio import NEEDS_MINIO, Minio, find_program
 from harness.mounts import server_with_disks
 from harness.scenarios.migration import bucket_names, read_as
 
@@ -383,6 +384,98 @@ def test_later_writes_of_minio_are_noticed_and_added_without_undoing_those_of_cl
         assert_error("NoSuchKey", read, server, bucket, "unwanted")
 
 
+def test_mc_closes_a_public_bucket_after_the_import():
+    with swap(1) as (minio, server):
+        migration = Migration(minio, server)
+
+        def mc(*args):
+            subprocess.run([find_program("mc"), *args], env=migration.variables, check=True, capture_output=True)
+
+        changes = {fill(minio, 1, KIB): it for it in ("download none", "public private", "public download")}
+        for bucket, change in changes.items():
+            mc("anonymous", "set", change.split()[0], f"old/{bucket}")
+        import_drives(minio, server)
+        for bucket, change in changes.items():
+            assert_equal(server.raw_request("GET", f"/{bucket}/0/0")[0], 200, change)
+            mc("anonymous", "set", change.split()[1], f"new/{bucket}")
+            assert_equal(server.raw_request("DELETE", f"/{bucket}/0/0?versionId=null")[0], 403, change)
+            if not change.endswith("download"):
+                assert_error("NoSuchBucketPolicy", server.client().get_bucket_policy, Bucket=bucket)
+
+
+@pytest.mark.parametrize("is_damaged", [False, True])
+def test_repeat_revokes_what_minio_has_revoked(is_damaged):
+    with swap(1) as (minio, server):
+        closed, narrowed, sarsen = fill(minio, 1, KIB), fill(minio, 1, KIB), Migration(minio, server)
+        for user in "gone", "demoted", "kept":
+            sarsen("admin", "user", "add", "old", user, SECRET)
+            sarsen("admin", "policy", "attach", "old", "readwrite", "--user", user)
+        sarsen("admin", "user", "svcacct", "add", "old", USER, "--access-key", "root-key", "--secret-key", SECRET)
+        for bucket in closed, narrowed:
+            sarsen("anonymous", "set", "public", f"old/{bucket}")
+        sarsen("ilm", "rule", "add", f"old/{closed}", "--expire-days", "2")
+        import_drives(minio, server)
+        put(server, narrowed, "own")
+        sarsen("admin", "user", "add", "new", "own", SECRET)
+        sarsen("admin", "policy", "attach", "new", "readwrite", "--user", "own")
+        server.stop()
+
+        minio.start()
+        sarsen("admin", "user", "rm", "old", "gone")
+        sarsen("admin", "policy", "detach", "old", "readwrite", "--user", "demoted")
+        sarsen("admin", "user", "svcacct", "rm", "old", "root-key")
+        minio.client().delete_bucket_policy(Bucket=closed)
+        minio.client().delete_bucket_lifecycle(Bucket=closed)
+        sarsen("anonymous", "set", "download", f"old/{narrowed}")
+        minio.stop()
+        if is_damaged:
+            for file in minio.drives[0].glob(".minio.sys/config/iam/users/kept/*/xl.meta"):
+                file.write_bytes(b"damaged")
+        server.start()
+        sarsen.run("admin", "import", "repeat", "new", seconds=IMPORT_SECONDS)
+        assert_equal(read_as(server, "own", closed, "0/0"), body(0, KIB))
+        if is_damaged:
+            # What cannot be read is not taken for removed.
+            assert "kept" in sarsen("admin", "user", "list", "new")
+            assert import_status(server)["missing"]["count"] > 0
+            return
+        assert_equal(read_as(server, "kept", closed, "0/0"), body(0, KIB))
+        for user, code in (
+            ("gone", "InvalidAccessKeyId"),
+            ("root-key", "InvalidAccessKeyId"),
+            ("demoted", "AccessDenied"),
+        ):
+            assert_error(code, read_as, server, user, closed, "0/0")
+        assert_equal(server.raw_request("GET", f"/{closed}/0/0")[0], 403)
+        assert_equal(server.raw_request("PUT", f"/{narrowed}/new", b"data")[0], 403)
+        assert_error("NoSuchLifecycleConfiguration", server.client().get_bucket_lifecycle_configuration, Bucket=closed)
+        assert_equal(subjects(import_status(server)), {f"policy of bucket {narrowed}"})
+
+
+@pytest.mark.parametrize("count", [2, 320], ids=["listed", "unlisted"])
+def test_accepted_objects_leave_the_list_once_a_repeat_has_copied_them(count):
+    with swap(1, kms=True) as (minio, server):
+        bucket, sarsen = minio.bucket(), admin_client(server)
+        for number in range(count):
+            put(minio, bucket, str(number), ServerSideEncryption="AES256")
+        key = server.variables.pop("MINIO_KMS_SECRET_KEY")
+        sarsen("admin", "import", "accept", "new", import_drives(minio, server, "incomplete")["listId"])
+        server.stop()
+        server.variables["MINIO_KMS_SECRET_KEY"] = key
+        server.start()
+        sarsen("admin", "import", "repeat", "new")
+        assert_equal(read(server, bucket, "1"), b"data")
+        assert_equal(import_status(server)["missing"]["count"], 0)
+        sarsen("admin", "import", "free", "--yes", "new")
+
+
+def test_drive_that_the_arguments_omit_is_named():
+    with swap() as (minio, server):
+        fill(minio, 1, KIB)
+        server.drives = server.drive_args = minio.drives[:3]
+        assert "only 3 of its 4 drives" in str(import_drives(minio, server)["notes"])
+
+
 @pytest.mark.parametrize("drives", [1, 4])
 def test_free_deletes_only_minios_files_and_survives_a_kill(drives):
     with swap(drives) as (minio, server):
@@ -490,6 +583,7 @@ def test_copy_that_does_not_fit_is_refused_and_a_move_survives_kills():
                 wait_until("keys are moved", lambda left=left: len(os.listdir(minio.drives[0] / bucket)) < left, 120)
             server.kill()
             server.spawn()
-            assert_equal(wait_for_result(server)["changedDrives"], [])
+            status = wait_for_result(server)
+            assert status["changedDrives"] == [] and "MinIO lacks the moved objects" in status["nextStep"], status
             assert_same(inventory(server), before)
             assert_equal(os.listdir(minio.drives[0] / bucket), [])

@@ -82,6 +82,8 @@ pub struct Options {
     /// Whether the source reads the drives of a stopped MinIO. It then hides no keys, replicates no
     /// deletions and enforces no locks.
     pub source_is_stopped: bool,
+    /// Whether [`OwnData::Keep`] removes the copied settings that the source has since removed.
+    pub follows_revocations: bool,
     /// How many keys are processed concurrently.
     pub workers: NonZeroUsize,
     /// An earlier secret key of either alias, which may have encrypted the record of the migration.
@@ -106,6 +108,7 @@ impl Default for Options {
             finds_hidden_keys: true,
             copies_mismatched_data: true,
             source_is_stopped: false,
+            follows_revocations: false,
             workers: NonZeroUsize::MIN.saturating_add(31),
             previous_secret: None,
         }

@@ -289,8 +289,9 @@ impl Bucket {
             };
             if self.is_versioned {
                 let message = "is stored below another object, so MinIO does not list it. Only its \
-                               current version is copied. For the others, remove all versions of \
-                               that object from the source, and migrate again";
+                               current version is copied. For the others, start Sarsen on MinIO's \
+                               drives, or remove all versions of the object above it from the \
+                               source, and migrate again";
                 self.report_obstacle(phase, (key, None), message);
                 self.note_uncopied(phase, key, None);
             }

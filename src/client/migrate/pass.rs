@@ -161,7 +161,7 @@ impl Pass {
                 self.settings.withhold_lifecycle(&bucket.name);
             }
             if tally.own_versions > 0 && self.context.options.own_data == OwnData::Keep {
-                self.settings.protect_own_data(&bucket.name);
+                self.settings.protect_own_data(&bucket.name, &self.state);
             }
         }
         self.settings

@@ -218,6 +218,7 @@ pub(crate) struct Settings {
     withheld: BTreeMap<Setting, &'static str>,
     /// Why settings that the source lacks are not removed.
     pub(crate) hold: Option<Hold>,
+    follows_revocations: bool,
     with_identities: bool,
     pub(crate) source_blocks_public_access: bool,
     /// The versioning that a versioned bucket needs during a copy. MinIO accepts no foreign versions
@@ -258,6 +259,7 @@ impl Settings {
             buckets,
             source,
             target,
+            follows_revocations: context.options.follows_revocations,
             with_identities,
             source_blocks_public_access,
             versioning_for_copy: is_minio.then(bucket::enabled_versioning),
@@ -451,13 +453,27 @@ impl Settings {
     }
 
     /// Withholds the settings that would delete, expose or lock the target's own data in a bucket.
-    pub(crate) fn protect_own_data(&mut self, bucket: &str) {
+    pub(crate) fn protect_own_data(&mut self, bucket: &str, state: &State) {
         use SettingKind::{Acl, Lifecycle, ObjectLock, Policy, Versioning};
         for kind in [Acl, Lifecycle, ObjectLock, Policy, Versioning] {
             let reason = "it would act on the target's own objects. Set it by hand";
-            self.withheld
-                .insert(Setting::Bucket(bucket.to_owned(), kind), reason);
+            let setting = Setting::Bucket(bucket.to_owned(), kind);
+            let values = self.source.value(&setting).zip(self.target.value(&setting));
+            // The outdated copy may grant or expire what the source no longer does.
+            if values.is_some_and(|(source, target)| source != target)
+                && setting.governs_data()
+                && self.is_revocable(&setting, state)
+            {
+                let entry = Entry::unsupported(reason);
+                self.source.0.insert(setting.clone(), entry);
+            }
+            self.withheld.insert(setting, reason);
         }
+    }
+
+    /// Returns whether a pass that keeps the target's own data may still remove a setting.
+    fn is_revocable(&self, setting: &Setting, state: &State) -> bool {
+        self.follows_revocations && self.is_left_by_pass(setting, state)
     }
 
     /// Withholds what could grant more on the target than on the source, or than it does now.
@@ -531,6 +547,7 @@ impl Settings {
         let is_narrowed =
             source.is_some_and(|entry| entry.obstacle.as_deref() == Some(kept::KEPT_OBSTACLE));
         let is_unsupported = !is_narrowed && source.is_some_and(|entry| entry.canonical.is_none());
+        let is_revoked = self.source.value(setting).is_none() && self.is_revocable(setting, state);
         if current == to.and_then(|entry| entry.canonical.as_deref()) {
             Action::None
         } else if let Some(reason) = self.withheld.get(setting).filter(|_| to.is_some()) {
@@ -540,7 +557,7 @@ impl Settings {
         {
             // The earlier value, or the operator's substitute, is closer than none.
             Action::KeepOwn
-        } else if own == OwnData::Keep && to.is_none() && !is_narrowed {
+        } else if own == OwnData::Keep && to.is_none() && !is_narrowed && !is_revoked {
             // The target's own clients may have come to depend on it.
             Action::KeepOwn
         } else if own == OwnData::Overwrite || self.is_left_by_pass(setting, state) {
@@ -668,7 +685,11 @@ impl Settings {
                     on_change(setting);
                 }
                 Action::KeepOwn if entry.is_none() => {
-                    let message = "exists only on the target, and is kept";
+                    let message = if state.knows(&setting.to_string()) {
+                        "was removed from the source, and stays in force on the target"
+                    } else {
+                        "exists only on the target, and is kept"
+                    };
                     reporter.report(FindingKind::Warning, setting, message);
                 }
                 Action::KeepConflict => {
@@ -676,7 +697,11 @@ impl Settings {
                         OwnData::Keep => FindingKind::Warning,
                         _ => FindingKind::Difference,
                     };
-                    let message = "was changed on the target, and is kept; --overwrite replaces it";
+                    let message = if context.options.source_is_stopped {
+                        "was changed on the target, and is kept"
+                    } else {
+                        "was changed on the target, and is kept; --overwrite replaces it"
+                    };
                     reporter.report(kind, setting, message);
                 }
                 _ => {}

@@ -162,6 +162,12 @@ fn describe(record: &ImportRecord, reports: &Reports) -> ImportStatus {
             "MinIO has written since the import. Stop it, and add its writes with `sarsen admin \
              import repeat ALIAS`, or give them up with {accept}."
         ),
+        ImportPhase::Complete if record.has_moved => {
+            "MinIO lacks the moved objects. Delete the rest \
+                                                      of its files with `sarsen admin import free \
+                                                      ALIAS`."
+                .to_owned()
+        }
         ImportPhase::Complete => "When you no longer need to go back to MinIO, delete its files \
                                   with `sarsen admin import free ALIAS`."
             .to_owned(),

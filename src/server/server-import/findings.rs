@@ -14,6 +14,8 @@ const MESSAGE_LEN_MAX: usize = 600;
 #[derive(Clone, Default)]
 pub(crate) struct FindingSet {
     seen: HashSet<u64>,
+    /// How many of them are about a version.
+    versions: u64,
     /// Findings about versions sort last, so that they do not displace those about access.
     entries: BTreeSet<(bool, ImportFinding)>,
 }
@@ -27,6 +29,7 @@ impl FindingSet {
         if !self.seen.insert(hash.map_or(0, u64::from_be_bytes)) {
             return false;
         }
+        self.versions += u64::from(finding.version_id.is_some());
         let entry = ImportFinding {
             message: finding.message.chars().take(MESSAGE_LEN_MAX).collect(),
             ..finding.clone()
@@ -36,6 +39,10 @@ impl FindingSet {
             self.entries.pop_last();
         }
         true
+    }
+
+    pub(crate) fn versions(&self) -> u64 {
+        self.versions
     }
 
     /// Identifies the set, whatever the order of its insertions.

@@ -106,6 +106,7 @@ impl Importer {
             reports: &reports,
             moves,
             meter,
+            has_all_settings: true,
         };
         let findings = tokio::select! {
             biased;
@@ -121,7 +122,9 @@ impl Importer {
         (record.versions, record.bytes) = (survey.versions, survey.bytes);
         let unlisted = unlisted_count(&record.missing).filter(|_| !record.phase.is_partial());
         record.missing = findings.missing.to_list();
-        record.missing.count = record.missing.count.max(unlisted.unwrap_or(0));
+        // The engine notes each version that it has passed over.
+        let most = record.missing.count + findings.notes.versions();
+        record.missing.count = record.missing.count.max(unlisted.unwrap_or(0).min(most));
         record.missing_digest = findings.missing.digest();
         record.notes = findings.notes.to_list();
         Ok(Outcome::Finished(absent))
@@ -231,6 +234,8 @@ struct Pass<'a> {
     reports: &'a Reports,
     moves: bool,
     meter: Meter<'a>,
+    /// Whether all identities and settings are readable, so that an absent one was removed.
+    has_all_settings: bool,
 }
 
 impl Pass<'_> {
@@ -277,6 +282,9 @@ impl Pass<'_> {
             }
             previous_failures = failures;
         }
+        if self.record.phase == ImportPhase::Merging {
+            self.add_earlier_gaps(&target, &mut findings).await;
+        }
         self.wait_until_quiet().await?;
         Ok(findings)
     }
@@ -311,14 +319,25 @@ impl Pass<'_> {
             let message = "did not respond, so the data was read from the other nodes' drives";
             findings.add_note(&finding(format!("node {nodes}"), message));
         }
-        // A merge takes an old version that Sarsen lacks for one that a client has deleted.
-        if self.record.phase == ImportPhase::Merging {
-            let earlier = self.record.missing.entries.iter();
-            for entry in earlier.filter(|entry| is_about_object(entry)) {
+        let sets = self.deployment.sets();
+        let drives = Vec::from_iter(sets.iter().flat_map(|set| &set.drives));
+        let (read, all) = (drives.iter().copied().flatten().count(), drives.len());
+        if read < all {
+            let message = format!("was read from only {read} of its {all} drives, and its parity");
+            findings.add_note(&finding("MinIO's data", message));
+        }
+        findings
+    }
+
+    /// Adds what was missing before and still is. A merge can take an old version that Sarsen lacks
+    /// for one that a client has deleted.
+    async fn add_earlier_gaps(&self, target: &S3Client, findings: &mut Findings) {
+        let earlier = self.record.missing.entries.iter();
+        for entry in earlier.filter(|entry| is_about_object(entry)) {
+            if entry.version_id.is_none() || !has_copy(target, entry).await {
                 findings.add_missing(entry);
             }
         }
-        findings
     }
 
     /// Returns a source that omits what it cannot read. The findings name that.
@@ -344,7 +363,7 @@ impl Pass<'_> {
     ) -> Result<Vec<ImportFinding>, String> {
         let mut doubtful = Vec::new();
         let has_moved = self.record.has_moved;
-        let meter = &mut self.meter;
+        let (meter, has_all_settings) = (&mut self.meter, &mut self.has_all_settings);
         let mut show = |survey: Survey| {
             let detail = format!(
                 "{} versions, {}",
@@ -360,6 +379,7 @@ impl Pass<'_> {
                 version_id: obstacle.version_id,
                 message: obstacle.message,
             };
+            *has_all_settings &= is_about_object(&entry);
             if has_moved && is_about_object(&entry) && doubtful.len() < DOUBTFUL_MAX {
                 doubtful.push(entry);
             } else {
@@ -413,6 +433,7 @@ impl Pass<'_> {
             trusts_admins: true,
             add_implied_actions: true,
             source_is_stopped: true,
+            follows_revocations: self.has_all_settings,
             ..migrate::Options::default()
         }
     }

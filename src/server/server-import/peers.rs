@@ -132,7 +132,8 @@ impl Importer {
 
     pub(crate) fn describe_running(&self, node: NodeId) -> String {
         format!(
-            "MinIO is running on the drives of {}; stop it, also in other containers",
+            "MinIO is running on the drives of {}; stop it, also in other containers. Its end is \
+             noticed within 70 seconds",
             self.node_name(node)
         )
     }

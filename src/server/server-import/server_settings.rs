@@ -44,8 +44,10 @@ impl Importer {
         let mut settings = old.clone();
         let differs = |section: &&Section| old.section(section) != wanted.section(section);
         for section in wanted.all_sections().filter(differs) {
-            let added = if is_in_use || old.section(section).is_some() {
+            let added = if old.section(section).is_some() {
                 Err("Sarsen keeps its own value".to_owned())
+            } else if is_in_use {
+                Err("Sarsen is in use; set it with `sarsen admin config set`".to_owned())
             } else {
                 self.add_section(&settings, &wanted, section)
             };

@@ -177,7 +177,10 @@ impl Translations {
             }
         }
         for (label, names) in unavoidable {
-            let message = format!("will lose {label}. --add-implied-actions does not restore that");
+            let mut message = format!("will lose {label}");
+            if !self.adds_implied_actions {
+                message += ". --add-implied-actions does not restore that";
+            }
             self.add_loss(FindingKind::Warning, names.join(", "), message);
         }
     }
