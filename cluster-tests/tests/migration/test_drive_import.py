@@ -389,7 +389,7 @@ def test_mc_closes_a_public_bucket_after_the_import():
         migration = Migration(minio, server)
 
         def mc(*args):
-            subprocess.run([find_program("mc"), *args], env=migration.variables, check=True, capture_output=True)
+            subprocess.run([find_program("mc"), *args], env=migration.variables | {"MC_INSECURE": "false"}, check=True)
 
         changes = {fill(minio, 1, KIB): it for it in ("download none", "public private", "public download")}
         for bucket, change in changes.items():
