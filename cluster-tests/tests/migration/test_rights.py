@@ -267,8 +267,9 @@ def test_additions_are_offered_and_survive_later_passes_but_no_rollback(tmp_path
         originals = stored_policies(forward, "old", names)
 
         _, findings = forward.migrate("--check", code=1)
-        for subject in "user reader", "user readonly", "access key key", "anonymous access to bucket data":
+        for subject in "user reader", "user readonly", "access key key":
             assert_found(findings, f"difference: {subject}: loses", "s3:GetObjectVersion", ADD_IMPLIED)
+        assert_found(findings, "warning: anonymous access to bucket data: will lose s3:GetObjectVersion")
         assert_found(findings, "warning: policy no-versions", "also denies s3:GetObject on data/b/*")
         forward.migrate(code=1)
         assert not is_allowed(new, old_version, "reader")
@@ -281,7 +282,8 @@ def test_additions_are_offered_and_survive_later_passes_but_no_rollback(tmp_path
             assert_equal(migration.migrate()[0]["settingsChanged"], 0)
         assert_equal(stored_policies(forward, "old", names), originals)
         assert_equal(stored_policies(forward, "new", names), translated)
-        assert all(is_allowed(new, old_version, user) for user in ("reader", "readonly", "key", None))
+        assert all(is_allowed(new, old_version, user) for user in ("reader", "readonly", "key"))
+        assert not is_allowed(new, old_version, None)
         text = forward("migrate", "old", "new")
         assert "missing keys" in text and "found no other differences" in text, text
 
