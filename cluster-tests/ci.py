@@ -76,7 +76,7 @@ AFFECTED_FOLDERS = {
     "src/server/console src/common/admin-types": "gateway console",
     "src/client/cli src/client/s3-client": "cli clients",
     "src/services/replication src/client/migrate src/client/s3-client": "replication",
-    "src/client/migrate src/client/s3-client src/server/server-import": "migration",
+    "src/client/migrate src/client/s3-client src/server/server-import src/services/minio-": "migration",
     "Dockerfile docker scripts/lab": "containers",
     "packaging scripts/release": "packaging",
     "scripts cluster-tests/bench Cargo.lock deny.toml": "project",
