@@ -27,6 +27,7 @@ def test_route_tables_cover_every_route():
     served = [(method, path) for method, paths in arms for path in paths.split('" | "')]
     # These routes have path parameters.
     served += [("POST", "heal/none"), ("POST", "revoke-tokens/builtin"), ("GET", "idp-config/openid")]
+    served += [("POST", "rebind")]
     served += [(method, "idp-config/openid/none") for method in ("GET", "PUT", "POST", "DELETE")]
     # The router matches these without the identity provider prefix.
     rows = {(method, re.sub("^idp/(builtin|ldap|openid)/", "", path)) for method, path, *_ in ADMIN}
