@@ -193,6 +193,6 @@ def test_examples_succeed(file):
             status, output = shell.run(code)
             error = next((error for pattern, (_, error) in EXPECTED_FAILURES.items() if re.search(pattern, code)), "")
             if status != (1 if error else 0) or not re.search(error, output):
-                failures.append(f"$ {code}\nexit status {status}: {output[-400:]}")
+                failures.append(f"$ {code}\nexit status {status}: {output[-3000:]}")
     if failures:
         pytest.fail("\n".join(failures), pytrace=False)
