@@ -61,6 +61,11 @@ def fill(minio, count, size):
     return bucket
 
 
+def run_mc(migration, *args):
+    """Runs MinIO's own client with the aliases of `migration`."""
+    subprocess.run([find_program("mc"), *args], env=migration.variables | {"MC_INSECURE": "false"}, check=True)
+
+
 def damage(minio, bucket, key):
     """Destroys more shards than the parity of four drives repairs."""
     for drive in minio.drives[:3]:
@@ -387,20 +392,42 @@ def test_later_writes_of_minio_are_noticed_and_added_without_undoing_those_of_cl
 def test_mc_closes_a_public_bucket_after_the_import():
     with swap(1) as (minio, server):
         migration = Migration(minio, server)
-
-        def mc(*args):
-            subprocess.run([find_program("mc"), *args], env=migration.variables | {"MC_INSECURE": "false"}, check=True)
-
         changes = {fill(minio, 1, KIB): it for it in ("download none", "public private", "public download")}
         for bucket, change in changes.items():
-            mc("anonymous", "set", change.split()[0], f"old/{bucket}")
+            run_mc(migration, "anonymous", "set", change.split()[0], f"old/{bucket}")
         import_drives(minio, server)
         for bucket, change in changes.items():
             assert_equal(server.raw_request("GET", f"/{bucket}/0/0")[0], 200, change)
-            mc("anonymous", "set", change.split()[1], f"new/{bucket}")
+            run_mc(migration, "anonymous", "set", change.split()[1], f"new/{bucket}")
             assert_equal(server.raw_request("DELETE", f"/{bucket}/0/0?versionId=null")[0], 403, change)
             if not change.endswith("download"):
                 assert_error("NoSuchBucketPolicy", server.client().get_bucket_policy, Bucket=bucket)
+
+
+@pytest.mark.parametrize(
+    "condition", [{}, {"Condition": {"StringNotEquals": {"aws:username": "nobody"}}}], ids=["plain", "caller"]
+)
+def test_deny_of_a_public_bucket_spares_applications_and_mc_still_closes_it(condition):
+    with swap(1) as (minio, server):
+        bucket, sarsen = fill(minio, 2, KIB), Migration(minio, server)
+        for user in "app", "nobody":
+            sarsen("admin", "user", "add", "old", user, SECRET)
+        sarsen("admin", "policy", "attach", "old", "readwrite", "--user", "app")
+        public = {"Principal": {"AWS": ["*"]}, "Action": ["s3:GetObject"]}
+        statements = [
+            {**public, "Effect": "Allow", "Resource": [f"arn:aws:s3:::{bucket}/*"]},
+            {**public, "Effect": "Deny", "Resource": [f"arn:aws:s3:::{bucket}/1/*"], **condition},
+        ]
+        document = json.dumps({"Version": "2012-10-17", "Statement": statements})
+        minio.client().put_bucket_policy(Bucket=bucket, Policy=document)
+        import_drives(minio, server)
+        for access, open_status in (None, 200), ("none", 403), ("download", 200):
+            if access:
+                run_mc(sarsen, "anonymous", "set", access, f"new/{bucket}")
+            statuses = [server.raw_request("GET", f"/{bucket}/{key}")[0] for key in ("0/0", "1/1")]
+            assert_equal(statuses, [open_status, 403], access)
+            assert_equal(read_as(server, "app", bucket, "1/1"), body(1, KIB))
+            assert_error("AccessDenied", read_as, server, "nobody", bucket, "1/1")
 
 
 @pytest.mark.parametrize("is_damaged", [False, True])

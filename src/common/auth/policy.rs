@@ -4,6 +4,7 @@
 //! allows; otherwise the policy has no effect.
 
 mod action_names;
+mod anonymous;
 mod budget;
 mod built_in;
 mod condition;
@@ -30,7 +31,7 @@ pub use self::built_in::{BUILT_IN, built_in};
 use self::condition::Condition;
 pub use self::containment::{Statements, deny_all_policy, normalize_policy};
 pub use self::context::ConditionValues;
-use self::document::{Document, OneOrMany};
+use self::document::Document;
 pub use self::grantees::{Grantee, GranteeKind, end_grants, may_name_grantee};
 use self::index::Index;
 pub use self::keys::JWT_CLAIMS;
@@ -223,7 +224,7 @@ impl Policy {
             MalformedPolicy(reason)
         })?;
         let variables = expands_variables(&document, kind)?;
-        let OneOrMany(raw) = document.statement;
+        let raw = document.into_statements(kind);
         if raw.is_empty() {
             return Err(MalformedPolicy::new(
                 "Could not parse the policy: Statement is empty!",

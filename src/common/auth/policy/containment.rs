@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 
 use serde_json::{Value, json};
 
+use super::anonymous::is_anonymous_only;
 use super::spelling::standardize_policy;
 
 const VERSION: &str = "2012-10-17";
@@ -35,7 +36,9 @@ impl Statements {
         };
         let mut statements = Self::default();
         for mut statement in list {
-            if let Some(fields) = statement.as_object_mut() {
+            if !is_anonymous_only(statement["Sid"].as_str())
+                && let Some(fields) = statement.as_object_mut()
+            {
                 fields.remove("Sid");
             }
             let mut normal = statement.clone();

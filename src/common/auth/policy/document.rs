@@ -6,6 +6,8 @@ use std::marker::PhantomData;
 use serde::Deserialize;
 use serde::de::{Deserializer, Error, MapAccess, SeqAccess, Visitor, value};
 
+use super::{PolicyKind, anonymous};
+
 /// A policy document.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
@@ -17,12 +19,20 @@ pub(super) struct Document {
     pub(super) statement: OneOrMany<Statement>,
 }
 
+impl Document {
+    /// Returns the statements as they are evaluated.
+    pub(super) fn into_statements(self, kind: PolicyKind) -> Vec<Statement> {
+        let OneOrMany(mut statements) = self.statement;
+        anonymous::add_conditions(&mut statements, kind);
+        statements
+    }
+}
+
 /// One statement.
 #[derive(Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
 pub(super) struct Statement {
-    #[serde(rename = "Sid")]
-    _sid: Option<String>,
+    pub(super) sid: Option<String>,
     pub(super) effect: String,
     pub(super) principal: Option<Principal>,
     pub(super) not_principal: Option<Principal>,
@@ -52,7 +62,7 @@ pub(super) struct Scalar {
 }
 
 impl Scalar {
-    fn new(value: impl fmt::Display) -> Self {
+    pub(super) fn new(value: impl fmt::Display) -> Self {
         Self {
             text: value.to_string(),
         }

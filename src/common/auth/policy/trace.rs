@@ -93,12 +93,8 @@ impl Policy {
                 names_action: statement.named_actions.contains(action),
             })
         };
-        document
-            .statement
-            .0
-            .into_iter()
-            .map(trace_statement)
-            .collect()
+        let statements = document.into_statements(self.kind);
+        statements.into_iter().map(trace_statement).collect()
     }
 
     /// Returns the key prefixes of `bucket` that Allow statements name in a resource or an

@@ -8,7 +8,7 @@ use super::clause::{Clause, Level, Test, matches_pattern};
 use crate::action::{Action, ActionSet};
 use crate::policy::document::Statement as RawStatement;
 use crate::policy::statement::{Statement, covers_all_resources};
-use crate::policy::{ConditionValues, Effect, PolicyKind, S3_ARN_PREFIX, keys};
+use crate::policy::{ConditionValues, Effect, PolicyKind, S3_ARN_PREFIX, anonymous, keys};
 
 /// A policy that can be read as MinIO and as Sarsen would.
 #[derive(Debug)]
@@ -68,7 +68,8 @@ pub(super) struct Rule {
 
 impl Rule {
     pub(super) fn parse(json: Value, kind: PolicyKind) -> Option<Self> {
-        let raw: RawStatement = serde_json::from_value(json.clone()).ok()?;
+        let mut raw: RawStatement = serde_json::from_value(json.clone()).ok()?;
+        anonymous::add_conditions(std::slice::from_mut(&mut raw), kind);
         let arns = raw.resource.iter().chain(&raw.not_resource);
         let resources = arns.flat_map(|arns| &arns.0).filter_map(|arn| {
             let bare = arn.starts_with('*').then_some(arn.as_str());

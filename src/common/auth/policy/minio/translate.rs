@@ -12,6 +12,7 @@ use super::clause::Clause;
 use super::implications::{Need, common_actions, minio_needs, sees_tags};
 use super::reading::{MinioPolicy, Rule};
 use crate::action::Action;
+use crate::policy::anonymous::{ANONYMOUS_ONLY_SID, is_anonymous_only};
 use crate::policy::{Policy, PolicyKind, S3_ARN_PREFIX, wildcard_match};
 
 /// The `Sid` of the statements that only spell out what the others imply on MinIO.
@@ -91,7 +92,7 @@ impl MinioPolicy {
                     statements.push(addition.to_statement(actions, self.kind));
                 }
             }
-            if self.kind == PolicyKind::Bucket && self.limit_to_anonymous(&mut statements, adds) {
+            if self.kind == PolicyKind::Bucket && limit_to_anonymous(&mut statements, adds) {
                 changes.push("limits statements to anonymous requests".to_owned());
             }
             Translation {
@@ -99,18 +100,21 @@ impl MinioPolicy {
                 changes,
             }
         };
-        let mut translation = build(Purpose::Grant);
-        let len = translation.document.as_ref().map_or(0, String::len);
-        if self.kind == PolicyKind::Bucket || len > Policy::LEN_MAX {
-            translation = build(Purpose::Replacement);
-        }
+        let fits =
+            |it: &Translation| it.document.as_ref().map_or(0, String::len) <= Policy::LEN_MAX;
+        let with_grants = (self.kind == PolicyKind::Identity).then(|| build(Purpose::Grant));
+        let translation = with_grants.filter(fits);
+        let translation = translation.unwrap_or_else(|| build(Purpose::Replacement));
         (!translation.changes.is_empty()).then_some(translation)
     }
 
     /// Returns the document without the statements that [`Self::translate`] has added, or `None` if
     /// it has none, or no others. A Deny stays if the other statements no longer imply it.
     pub fn without_additions(&self) -> Option<String> {
-        let is_added = |rule: &Rule| rule.json["Sid"] == IMPLIED_SID;
+        let is_added = |rule: &Rule| {
+            let sid = rule.json["Sid"].as_str().unwrap_or_default();
+            sid.trim_start_matches(ANONYMOUS_ONLY_SID) == IMPLIED_SID
+        };
         if !self.rules.iter().any(is_added) {
             return None;
         }
@@ -239,31 +243,41 @@ impl MinioPolicy {
         }
         additions
     }
+}
 
-    /// Limits statements to anonymous callers, as MinIO does. Returns whether it has changed any.
-    ///
-    /// A plain public Allow stays as it is: its signed callers could also omit the signature.
-    fn limit_to_anonymous(&self, statements: &mut [Value], adds: bool) -> bool {
-        let limits_denials = adds && self.has_deny();
-        let depends_on_caller = self.rules.iter().any(|rule| {
-            let text = rule.json.to_string().to_ascii_lowercase();
-            CALLER_KEYS.iter().any(|key| text.contains(key))
-        });
-        let mut has_changed = false;
-        for statement in statements {
-            if limits_denials || depends_on_caller && statement["Effect"] == "Allow" {
-                // A statement that MinIO applies has at most this value for the key.
-                let operators = ["StringEquals", "StringLike", "ForAnyValue:StringEquals"];
-                let is_unused =
-                    |name: &&str| statement["Condition"][*name]["aws:principaltype"].is_null();
-                if let Some(operator) = operators.into_iter().find(is_unused) {
-                    statement["Condition"][operator]["aws:principaltype"] = json!(["Anonymous"]);
-                    has_changed = true;
-                }
+/// Limits statements to anonymous callers, as MinIO does. Returns whether it has changed any.
+///
+/// A plain public Allow keeps its text, so that `mc anonymous set` can still remove it. Its signed
+/// callers could also omit the signature.
+fn limit_to_anonymous(statements: &mut [Value], adds: bool) -> bool {
+    let depends_on_caller = |statement: &Value| {
+        let text = statement.to_string().to_ascii_lowercase();
+        CALLER_KEYS.iter().any(|key| text.contains(key))
+    };
+    let (denies, mut allows): (Vec<_>, Vec<_>) =
+        statements.iter_mut().partition(|it| it["Effect"] == "Deny");
+    let mut has_changed = false;
+    if denies.iter().any(|deny| adds || depends_on_caller(deny)) {
+        for deny in denies {
+            let sid = deny["Sid"].as_str();
+            if !is_anonymous_only(sid) {
+                deny["Sid"] = format!("{ANONYMOUS_ONLY_SID}{}", sid.unwrap_or_default()).into();
+                has_changed = true;
             }
         }
-        has_changed
+        return has_changed;
     }
+    allows.retain(|allow| depends_on_caller(allow));
+    for allow in allows {
+        // A statement that MinIO applies has at most this value for the key.
+        let operators = ["StringEquals", "StringLike", "ForAnyValue:StringEquals"];
+        let is_unused = |name: &&str| allow["Condition"][*name]["aws:principaltype"].is_null();
+        if let Some(operator) = operators.into_iter().find(is_unused) {
+            allow["Condition"][operator]["aws:principaltype"] = json!(["Anonymous"]);
+            has_changed = true;
+        }
+    }
+    has_changed
 }
 
 /// Returns the requests governed by `action` that `rule` denies on MinIO, or suffices to allow.
