@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use auth::decrypt_payload;
+use auth::{SecretKey, decrypt_payload};
 use http::Method;
 use s3_client::{ApiRequest, Error, ListKind, ListQuery, S3Client, encrypt_request, set_header};
 use serde::{Deserialize, Serialize};
@@ -67,9 +67,9 @@ impl Record {
 
 /// Returns the ETag of a record, and its content unless another secret key has encrypted it.
 async fn fetch(
-    context: &Context,
     client: &S3Client,
     source_id: &str,
+    previous_secret: Option<&SecretKey>,
 ) -> Result<Option<(String, Option<Record>)>, Error> {
     let response = match client
         .send(&ApiRequest::new(Method::GET, STATE_BUCKET, source_id))
@@ -78,32 +78,26 @@ async fn fetch(
         Err(error) if error.is_not_found() => return Ok(None),
         response => response?,
     };
-    let previous = context.options.previous_secret.as_ref();
     let json = decrypt_payload(client.require_secret()?, &response.body)
-        .or_else(|| decrypt_payload(previous?, &response.body));
+        .or_else(|| decrypt_payload(previous_secret?, &response.body));
     Ok(Some((
         response.header("etag").to_owned(),
         json.and_then(|json| serde_json::from_slice(&json).ok()),
     )))
 }
 
-/// Returns the buckets that a final pass from the deployment `source_id` has covered, or `None` if
-/// `target` has no record of it that the client's secret key decrypts.
+/// Returns the buckets that a final pass has migrated from the deployment `source_id`.
+///
+/// Returns `None` if the record is missing or encrypted with another secret key.
 ///
 /// # Errors
 ///
-/// Fails if the record cannot be requested.
+/// Fails if the request to `target` fails.
 pub async fn sealed_buckets(
     target: &S3Client,
     source_id: &str,
 ) -> Result<Option<BTreeSet<String>>, Error> {
-    let request = ApiRequest::new(Method::GET, STATE_BUCKET, source_id);
-    let body = match target.send(&request).await {
-        Err(error) if error.is_not_found() => return Ok(None),
-        response => response?.body,
-    };
-    let json = decrypt_payload(target.require_secret()?, &body);
-    let record = json.and_then(|json| serde_json::from_slice::<Record>(&json).ok());
+    let (_, record) = fetch(target, source_id, None).await?.unwrap_or_default();
     Ok(record.map(|record| {
         let histories = record.histories.into_iter();
         let sealed = histories.filter(|(_, history)| history.seal.is_some());
@@ -123,7 +117,7 @@ pub(crate) async fn disown_in_other_records(
     context: &Context,
     buckets: &BTreeSet<String>,
 ) -> Result<(), Error> {
-    let client = &context.target;
+    let (client, previous) = (&context.target, context.options.previous_secret.as_ref());
     let mut next = (!buckets.is_empty()).then(|| ListQuery::new(ListKind::Objects, ""));
     while let Some(query) = next {
         let page = match client.list_page(STATE_BUCKET, &query).await {
@@ -133,7 +127,7 @@ pub(crate) async fn disown_in_other_records(
         for entry in &page.entries {
             let id = &entry.version.key;
             if *id != context.source_id
-                && let Some((etag, Some(mut record))) = fetch(context, client, id).await?
+                && let Some((etag, Some(mut record))) = fetch(client, id, previous).await?
                 && !record.buckets.is_disjoint(buckets)
             {
                 record.buckets.retain(|name| !buckets.contains(name));
@@ -188,9 +182,10 @@ impl State {
         let old = context.source.name();
         let new = context.target.name();
         let options = &context.options;
+        let previous = options.previous_secret.as_ref();
         let (own, opposite) = tokio::try_join!(
-            fetch(context, &context.target, &context.source_id),
-            fetch(context, &context.source, &context.target_id)
+            fetch(&context.target, &context.source_id, previous),
+            fetch(&context.source, &context.target_id, previous)
         )?;
         let (etag, stored) = own.unwrap_or_default();
         let is_unreadable = matches!(opposite, Some((_, None)));

@@ -39,8 +39,7 @@ impl ImportRecord {
         self.revision == 0
     }
 
-    /// Returns whether a bucket holds the import's own record. Listings omit it, so that clients see
-    /// the same buckets as on MinIO.
+    /// Returns whether listings omit a bucket. The import's own bucket is hidden from clients.
     pub fn hides_bucket(&self, name: &str) -> bool {
         name == MIGRATION_BUCKET && !matches!(self.phase, ImportPhase::None | ImportPhase::Freed)
     }

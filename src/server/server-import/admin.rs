@@ -163,9 +163,8 @@ fn describe(record: &ImportRecord, reports: &Reports) -> ImportStatus {
              import repeat ALIAS`, or give them up with {accept}."
         ),
         ImportPhase::Complete if record.has_moved => {
-            "MinIO lacks the moved objects. Delete the rest \
-                                                      of its files with `sarsen admin import free \
-                                                      ALIAS`."
+            "MinIO lacks the moved objects. Delete the rest of its files with `sarsen admin import \
+             free ALIAS`."
                 .to_owned()
         }
         ImportPhase::Complete => "When you no longer need to go back to MinIO, delete its files \

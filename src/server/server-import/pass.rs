@@ -329,8 +329,9 @@ impl Pass<'_> {
         findings
     }
 
-    /// Adds what was missing before and still is. A merge can take an old version that Sarsen lacks
-    /// for one that a client has deleted.
+    /// Adds the objects that an earlier pass listed as missing, unless they have arrived.
+    ///
+    /// A merge may skip them, because it cannot distinguish them from objects that clients deleted.
     async fn add_earlier_gaps(&self, target: &S3Client, findings: &mut Findings) {
         let earlier = self.record.missing.entries.iter();
         for entry in earlier.filter(|entry| is_about_object(entry)) {

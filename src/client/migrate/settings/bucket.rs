@@ -470,8 +470,11 @@ pub(super) async fn report_due_versions(
 
 /// Returns whether lifecycle `rules` have an element that selects other versions on MinIO.
 pub(super) fn has_disputed_rule(rules: &Entry) -> bool {
-    let elements = ["<ObjectSize", "<DelMarkerExpiration"];
-    elements.iter().any(|it| rules.document.contains(it))
+    let Ok(rules) = s3_types::parse_lifecycle(rules.document.as_bytes()) else {
+        return true;
+    };
+    let mut rules = rules.iter();
+    rules.any(|rule| rule.filter.has_size_bound() || rule.purge_deleted_days.is_some())
 }
 
 /// Returns the name of the master key in an encryption setting.
