@@ -464,7 +464,7 @@ def test_repeat_revokes_what_minio_has_revoked(is_damaged):
         if is_damaged:
             # What cannot be read is not taken for removed.
             assert "kept" in sarsen("admin", "user", "list", "new")
-            assert import_status(server)["missing"]["count"] > 0
+            assert "users and settings that MinIO has removed" in subjects(import_status(server))
             return
         assert_equal(read_as(server, "kept", closed, "0/0"), body(0, KIB))
         for user, code in (

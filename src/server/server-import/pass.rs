@@ -268,6 +268,14 @@ impl Pass<'_> {
             self.check_space(self.meter.survey.versions, self.meter.survey.bytes)?;
         }
         let mut options = self.options();
+        if self.is_in_use() && !self.has_all_settings {
+            let message = "stay in force on Sarsen, because some of MinIO's files are unreadable. \
+                           Remove them by hand, or repair the files and repeat the import";
+            found.add_missing(&finding(
+                "users and settings that MinIO has removed",
+                message,
+            ));
+        }
         if self.is_in_use() {
             options.buckets = self.select_buckets(&source, &target, &mut found).await?;
         }
