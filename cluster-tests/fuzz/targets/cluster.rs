@@ -28,7 +28,7 @@ pub(super) fn gossip(input: &[u8]) -> Option<()> {
         let transport = Arc::new(DiscardingTransport);
         let membership =
             Membership::start(nodes[0], StartId::new(1), name, nodes.into(), transport);
-        let membership = membership.await.expect("gossip starts");
+        let membership = membership.expect("gossip starts");
         let mut rest = input;
         for _ in 0..4 {
             let end = rest.windows(3).position(|window| window == b"|||");
@@ -38,7 +38,7 @@ pub(super) fn gossip(input: &[u8]) -> Option<()> {
             let Some(end) = end else { break };
             rest = &rest[end + 3..];
         }
-        // The node processes received messages every 100 ms.
+        // The node updates its view every 100 ms.
         tokio::time::sleep(Duration::from_millis(101)).await;
         assert!(!membership.has_stopped());
         assert!(

@@ -8,7 +8,4 @@ pub enum Error {
     /// The local node is not in the node list.
     #[error("node {0} is not among the nodes of the cluster")]
     UnknownNode(NodeId),
-    /// The chitchat task did not start.
-    #[error("gossip: {0}")]
-    Protocol(String),
 }

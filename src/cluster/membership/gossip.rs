@@ -1,36 +1,32 @@
 //! The gossip service and this node's view of the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use chitchat::{
-    Chitchat, ChitchatConfig, ChitchatHandle, ChitchatId, Deserializable, FailureDetectorConfig,
-    Heartbeat, NodeState, Version, spawn_chitchat,
-};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::{MissedTickBehavior, interval};
-use tracing::{error, warn};
+use tracing::debug;
 use types::{NodeId, StartId};
 
 use crate::error::Error;
 use crate::failure_detector::FailureDetector;
 use crate::node_status::NodeStatus;
-use crate::pacing::Pacer;
-use crate::transport::{self, GossipOutbox, Inbox, KnownNodes};
-use crate::validator::{DEAD_PROCESS_TTL, GossipValidator};
+use crate::records::Records;
+use crate::wire::{Message, Process};
 
 /// Interval between gossip rounds and view updates.
 ///
 /// A node contacts up to four peers per round, so an update reaches a dozen nodes in a few rounds.
 /// With [`crate::failure_detector::MISSED_TICKS_MAX`], a dead process is detected after 1.0 to 1.3
 /// seconds.
-pub(crate) const GOSSIP_INTERVAL: Duration = Duration::from_millis(100);
+const GOSSIP_INTERVAL: Duration = Duration::from_millis(100);
 const _: () = assert!(
     GOSSIP_INTERVAL
         .saturating_mul(crate::failure_detector::MISSED_TICKS_MAX)
@@ -38,8 +34,14 @@ const _: () = assert!(
         >= 1,
     "a partitioned node trusts its bucket state for one second"
 );
-/// No key is ever deleted, so this does not matter.
-const DELETED_KEY_TTL: Duration = Duration::from_secs(3600);
+/// The most live peers that a node contacts in one round.
+const FANOUT_MAX: usize = 3;
+
+/// Best-effort delivery of gossip messages. It must drop a message instead of blocking.
+pub trait GossipOutbox: Send + Sync + 'static {
+    /// Sends a message, which the other node passes to [`Membership::receive`].
+    fn send(&self, to: NodeId, message: Bytes);
+}
 
 /// The last known state of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -56,20 +58,11 @@ pub struct Member {
 
 /// The gossip service of a node. It runs until [`Membership::stop`] is called or it is dropped.
 pub struct Membership {
-    inbox: Inbox,
-    nodes: KnownNodes,
-    status: watch::Sender<NodeStatus>,
-    view: Arc<SharedView>,
-    gossip: Mutex<Option<ChitchatHandle>>,
-    updater: AbortHandle,
-    /// Finishes when the chitchat task does.
-    watcher: AbortHandle,
-}
-
-/// The current members, and a counter of their changes.
-struct SharedView {
-    members: Mutex<BTreeMap<NodeId, Member>>,
+    state: Arc<Mutex<State>>,
+    outbox: Arc<dyn GossipOutbox>,
     changes: watch::Sender<u64>,
+    rejected: AtomicU64,
+    rounds: AbortHandle,
 }
 
 impl Membership {
@@ -77,90 +70,64 @@ impl Membership {
     ///
     /// # Errors
     ///
-    /// Fails if `nodes` does not include `local_node`, or chitchat does not start.
-    pub async fn start(
+    /// Fails if `nodes` does not include `local_node`.
+    pub fn start(
         local_node: NodeId,
         incarnation: StartId,
         cluster: String,
         nodes: Vec<NodeId>,
-        sender: Arc<dyn GossipOutbox>,
+        outbox: Arc<dyn GossipOutbox>,
     ) -> Result<Arc<Self>, Error> {
-        let nodes: BTreeSet<NodeId> = nodes.into_iter().collect();
         if !nodes.contains(&local_node) {
             return Err(Error::UnknownNode(local_node));
         }
-        let config = config(local_node, incarnation, cluster.clone(), &nodes);
-        let nodes = KnownNodes::new(nodes.into());
-        let validator = Arc::new(GossipValidator::new((local_node, incarnation)));
-        let is_calm = Arc::new(AtomicBool::new(false));
-        let pacer = Pacer::new(Arc::clone(&is_calm));
-        let (inbox, gossip_transport) = Inbox::new(
-            cluster,
-            Arc::clone(&nodes),
-            Arc::clone(&validator),
-            sender,
-            pacer,
-        );
-        let gossip = spawn_chitchat(config, Vec::new(), &gossip_transport).await;
-        let gossip = gossip.map_err(|error| Error::Protocol(error.to_string()))?;
-        let ended = gossip.termination_watcher();
-        let watcher = tokio::spawn(async move {
-            if let Err(error) = ended.await {
-                error!(%error, "gossip stopped; other nodes will consider this node offline");
-            }
-        });
-
-        let (status, status_rx) = watch::channel(NodeStatus::default());
-        let view = Arc::new(SharedView {
-            members: Mutex::new(BTreeMap::new()),
-            changes: watch::Sender::new(0),
-        });
-        let updater = ViewUpdater {
-            local_process: (local_node, incarnation),
-            nodes: Arc::clone(&nodes),
-            gossip: gossip.chitchat(),
-            status: status_rx,
-            drive_chunks: 0,
-            version: 0,
-            validator,
-            detector: FailureDetector::default(),
-            is_calm,
-            statuses: BTreeMap::new(),
-            view: Arc::clone(&view),
-        };
-        updater.update_view();
+        let mut state = State::new((local_node, incarnation), cluster);
+        state.set_nodes(nodes.into_iter().collect());
+        let state = Arc::new(Mutex::new(state));
+        let changes = watch::Sender::new(0);
+        let rounds = run_rounds(Arc::clone(&state), Arc::clone(&outbox), changes.clone());
         Ok(Arc::new(Self {
-            inbox,
-            nodes,
-            status,
-            view,
-            gossip: Mutex::new(Some(gossip)),
-            updater: tokio::spawn(updater.run()).abort_handle(),
-            watcher: watcher.abort_handle(),
+            state,
+            outbox,
+            changes,
+            rejected: AtomicU64::new(0),
+            rounds: tokio::spawn(rounds).abort_handle(),
         }))
     }
 
-    /// Delivers a message from another node's [`GossipOutbox`], without blocking.
+    /// Handles a message from another node's [`GossipOutbox`], without blocking.
     ///
     /// A message is rejected and counted if it is malformed, exceeds 64 KiB, comes from an unknown
     /// node or another cluster, or describes an impossible process.
     pub fn receive(&self, from: NodeId, message: Bytes) {
-        self.inbox.receive(from, &message);
+        let reject = |reason: &str| {
+            self.rejected.fetch_add(1, Ordering::Relaxed);
+            debug!(%from, len = message.len(), reason, "rejected gossip message");
+        };
+        let Some(decoded) = Message::decode(&message) else {
+            return reject("malformed message");
+        };
+        let response = self.state.lock().respond(from, decoded, reject);
+        if let Some(response) = response.filter(|_| !self.has_stopped()) {
+            self.outbox.send(from, response.encode());
+        }
     }
 
-    /// Replaces the nodes of the cluster. A new node needs no seed here: it sends the first message.
+    /// Replaces the nodes of the cluster. Gossip from or about any other node is ignored.
     pub fn set_nodes(&self, nodes: BTreeSet<NodeId>) {
-        *self.nodes.write() = nodes;
+        self.state.lock().set_nodes(nodes);
     }
 
     /// Replaces this node's status. It is gossiped from the next round on.
     pub fn publish(&self, status: &NodeStatus) {
-        self.status.send_replace(status.clone());
+        self.state.lock().next_status = Some(status.clone());
     }
 
     /// Returns all nodes seen so far, including this one, sorted by ID.
     pub fn view(&self) -> Vec<Member> {
-        self.view.members.lock().values().cloned().collect()
+        let state = self.state.lock();
+        let members = state.members.values();
+        members.map(|(member, _)| member.clone()).collect()
     }
 
     /// Returns the members that are alive.
@@ -177,194 +144,217 @@ impl Membership {
 
     /// Subscribes to a counter of the changes of [`Membership::view`].
     pub fn changes(&self) -> watch::Receiver<u64> {
-        self.view.changes.subscribe()
+        self.changes.subscribe()
     }
 
     /// Whether gossip has stopped, so that this node and its peers no longer see each other's
     /// heartbeats.
     pub fn has_stopped(&self) -> bool {
-        self.watcher.is_finished() || self.updater.is_finished()
+        self.rounds.is_finished()
     }
 
-    /// Returns the number of rejected messages.
+    /// Returns the number of messages that were rejected in whole or in part.
     pub fn rejected_messages(&self) -> u64 {
-        self.inbox.rejection_count()
+        self.rejected.load(Ordering::Relaxed)
     }
 
     /// Stops gossiping. The local view is frozen, and peers will consider this node dead.
-    pub async fn stop(&self) {
-        self.updater.abort();
-        let gossip = self.gossip.lock().take();
-        if let Some(gossip) = gossip {
-            // The watcher task logs any error.
-            let _ = gossip.shutdown().await;
-        }
+    pub fn stop(&self) {
+        self.rounds.abort();
     }
 }
 
 impl Drop for Membership {
     fn drop(&mut self) {
-        self.updater.abort();
+        self.stop();
     }
 }
 
-fn config(
-    local_node: NodeId,
-    incarnation: StartId,
+async fn run_rounds(
+    state: Arc<Mutex<State>>,
+    outbox: Arc<dyn GossipOutbox>,
+    changes: watch::Sender<u64>,
+) {
+    let mut ticks = interval(GOSSIP_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        let mut state = state.lock();
+        state.records.start_round();
+        let has_changed = state.publish_status() | state.update_peers();
+        let partners = state.choose_partners();
+        let syn = Message::Syn(state.records.digest(), state.cluster.clone());
+        drop(state);
+        if has_changed {
+            changes.send_modify(|changes| *changes += 1);
+        }
+        let syn = syn.encode();
+        for partner in partners {
+            outbox.send(partner, syn.clone());
+        }
+    }
+}
+
+struct State {
+    local_process: Process,
     cluster: String,
-    nodes: &BTreeSet<NodeId>,
-) -> ChitchatConfig {
-    let address = transport::node_address(local_node);
-    ChitchatConfig {
-        chitchat_id: ChitchatId::new(local_node.to_string(), incarnation.as_u64(), address),
-        cluster_id: cluster,
-        gossip_interval: GOSSIP_INTERVAL,
-        listen_addr: address,
-        seed_nodes: nodes
-            .iter()
-            .map(|node| transport::node_address(*node).to_string())
-            .collect(),
-        failure_detector_config: peer_selection_config(),
-        marked_for_deletion_grace_period: DELETED_KEY_TTL,
-        catchup_callback: None,
-        extra_liveness_predicate: None,
-    }
-}
-
-/// Configures chitchat's own failure detector, which is only used to choose gossip partners.
-///
-/// It compares the time since the last heartbeat with the mean interval. In a large cluster that is
-/// a few milliseconds, so any pause would look like a failure. A window of one sample, against a
-/// prior with a weight of five, turns it into a timeout of about a second.
-fn peer_selection_config() -> FailureDetectorConfig {
-    let second = Duration::from_secs(1);
-    FailureDetectorConfig::new(1.2, 1, second, second, DEAD_PROCESS_TTL)
-}
-
-/// Publishes the local status and updates the view, once per round.
-struct ViewUpdater {
-    local_process: (NodeId, StartId),
-    nodes: KnownNodes,
-    gossip: Arc<tokio::sync::Mutex<Chitchat>>,
-    status: watch::Receiver<NodeStatus>,
+    nodes: BTreeSet<NodeId>,
+    /// The other nodes, from the least to the most recently contacted.
+    peers: Vec<NodeId>,
+    records: Records,
+    detector: FailureDetector,
+    /// Whether the heartbeats of all peers are on time. A fraction of the messages then suffices.
+    /// All are sent as soon as a heartbeat is late, long before it times out.
+    is_calm: bool,
+    /// The view, with the version from which each peer's status was decoded.
+    members: BTreeMap<NodeId, (Member, u64)>,
+    next_status: Option<NodeStatus>,
     /// The highest number of drive chunks published so far.
     drive_chunks: usize,
-    /// The version of the local gossip state after this process last wrote it.
-    version: Version,
-    validator: Arc<GossipValidator>,
-    detector: FailureDetector,
-    /// Tells the [`Pacer`] whether the heartbeats of all nodes are on time.
-    is_calm: Arc<AtomicBool>,
-    /// The decoded status of each process, with the version it was decoded from.
-    statuses: BTreeMap<(NodeId, StartId), ((Version, Version), NodeStatus)>,
-    view: Arc<SharedView>,
 }
 
-impl ViewUpdater {
-    async fn run(mut self) {
-        let mut ticks = interval(GOSSIP_INTERVAL);
-        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-        loop {
-            ticks.tick().await;
-            let gossip = Arc::clone(&self.gossip);
-            let mut gossip = gossip.lock().await;
-            self.publish_local_state(gossip.self_node_state());
-            let heartbeats = self.read_node_states(gossip.node_states().values());
-            drop(gossip);
-            self.detector.tick(&heartbeats);
-            let is_on_time =
-                |node: &NodeId| *node == self.local_process.0 || self.detector.is_on_time(*node);
-            let is_calm = self.nodes.read().iter().all(is_on_time);
-            self.is_calm.store(is_calm, Ordering::Relaxed);
-            self.update_view();
+impl State {
+    fn new(local_process: Process, cluster: String) -> Self {
+        let (node, incarnation) = local_process;
+        let member = Member {
+            node,
+            incarnation,
+            alive: true,
+            status: NodeStatus::default(),
+        };
+        Self {
+            local_process,
+            cluster,
+            nodes: BTreeSet::new(),
+            peers: Vec::new(),
+            records: Records::new(local_process),
+            detector: FailureDetector::default(),
+            is_calm: false,
+            members: BTreeMap::from([(node, (member, 0))]),
+            next_status: None,
+            drive_chunks: 0,
         }
     }
 
-    /// Publishes status changes, and overrides false gossip about this process.
-    ///
-    /// Only this process can detect such gossip. A peer that accepted too high a heartbeat would
-    /// consider the process dead until its real heartbeat caught up.
-    fn publish_local_state(&mut self, local: &mut NodeState) {
-        let gossiped_heartbeat = self.validator.gossiped_heartbeat();
-        if gossiped_heartbeat > local.heartbeat().into()
-            && let Ok(heartbeat) =
-                Heartbeat::deserialize(&mut &gossiped_heartbeat.to_le_bytes()[..])
-        {
-            warn!(
-                gossiped_heartbeat,
-                "peers report a heartbeat that this node never sent; overriding it"
-            );
-            local.try_set_heartbeat(heartbeat);
+    fn set_nodes(&mut self, nodes: BTreeSet<NodeId>) {
+        if nodes == self.nodes {
+            return;
         }
-        // chitchat lets peers modify even the local state, so restore it if its version changed.
-        if local.max_version() != self.version || self.status.has_changed().unwrap_or(false) {
-            let status = self.status.borrow_and_update();
-            for (key, value) in status.to_key_values(self.drive_chunks) {
-                local.set(key, value);
-            }
-            self.drive_chunks = self.drive_chunks.max(status.drive_chunk_count());
-            self.version = local.max_version();
-        }
+        self.peers = nodes.iter().copied().collect();
+        self.peers.retain(|peer| *peer != self.local_process.0);
+        // Each process has another order, so that news spreads as between random partners.
+        let hasher = BuildHasherDefault::<DefaultHasher>::new();
+        self.peers
+            .sort_by_cached_key(|peer| hasher.hash_one((self.local_process, peer)));
+        self.nodes = nodes;
     }
 
-    /// Decodes the statuses that changed, and returns the heartbeat of every process.
-    fn read_node_states<'a>(
+    /// Returns the peers whose turn it is. Dead ones are included, so that partitions heal.
+    fn choose_partners(&mut self) -> Vec<NodeId> {
+        let fanout = if self.is_calm {
+            self.peers.len().div_ceil(FANOUT_MAX).min(FANOUT_MAX)
+        } else {
+            FANOUT_MAX
+        };
+        let is_alive = |peer: &NodeId| self.members.get(peer).is_some_and(|(peer, _)| peer.alive);
+        let live = self.peers.extract_if(.., |peer| is_alive(peer));
+        let mut partners: Vec<NodeId> = live.take(fanout).collect();
+        let dead = self.peers.extract_if(.., |peer| !is_alive(peer));
+        partners.extend(dead.take(FANOUT_MAX + 1 - partners.len()));
+        self.peers.extend(&partners);
+        partners
+    }
+
+    /// Applies a message, and returns its response if that carries anything.
+    fn respond(
         &mut self,
-        states: impl Iterator<Item = &'a NodeState>,
-    ) -> BTreeMap<(NodeId, StartId), u64> {
-        let mut heartbeats = BTreeMap::new();
-        for state in states {
-            let id = state.chitchat_id();
-            let node = transport::node_from_address(id.gossip_advertise_addr);
-            let Some(node) = node.filter(|node| self.nodes.read().contains(node)) else {
-                continue;
-            };
-            let process = (node, StartId::new(id.generation_id));
-            heartbeats.insert(process, state.heartbeat().into());
-            let version = state.monotonic_property();
-            if self
-                .statuses
-                .get(&process)
-                .is_none_or(|(known, _)| *known != version)
-            {
-                let status = NodeStatus::from_key_values(state.key_values());
-                self.statuses.insert(process, (version, status));
-            }
+        from: NodeId,
+        message: Message,
+        reject: impl FnOnce(&str),
+    ) -> Option<Message> {
+        if !self.nodes.contains(&from) {
+            reject("unknown sender");
+            return None;
         }
-        self.statuses
-            .retain(|process, _| heartbeats.contains_key(process));
-        heartbeats
+        let (digest, delta) = match message {
+            Message::Syn(_, cluster) if cluster != self.cluster => {
+                reject("wrong cluster ID");
+                return None;
+            }
+            Message::Syn(digest, _) => (digest, None),
+            Message::SynAck(digest, delta) => (digest, Some(delta)),
+            Message::Ack(delta) => {
+                self.records.apply_delta(delta);
+                return None;
+            }
+        };
+        // The rest of the message is valid: correct nodes repeat the processes that they accepted.
+        if !self.records.apply_digest(&digest) {
+            reject("too many processes");
+        }
+        let missing = self.records.delta(&digest);
+        if let Some(delta) = delta {
+            self.records.apply_delta(delta);
+            return (!missing.is_empty()).then_some(Message::Ack(missing));
+        }
+        // Without a response, the peer receives the heartbeats with this node's next SYN.
+        (!missing.is_empty() || !self.is_calm || self.records.is_ahead_of(&digest))
+            .then(|| Message::SynAck(self.records.digest(), missing))
     }
 
-    /// Updates the view. A node that chitchat has dropped stays in it, marked as dead.
-    fn update_view(&self) {
-        let mut processes = self.detector.current_processes();
-        processes.insert(self.local_process.0, (self.local_process.1, true));
-        let mut members = self.view.members.lock();
-        let mut changed = false;
-        for (node, member) in members.iter_mut() {
-            changed |= member.alive && !processes.contains_key(node);
-            member.alive &= processes.contains_key(node);
+    /// Writes the next status to the local record and the view. Returns whether it differs.
+    fn publish_status(&mut self) -> bool {
+        let local = self.members.get_mut(&self.local_process.0);
+        let (Some(status), Some((member, _))) = (self.next_status.take(), local) else {
+            return false;
+        };
+        if status == member.status {
+            return false;
+        }
+        for (key, text) in status.to_key_values(self.drive_chunks) {
+            self.records.set(&key, &text);
+        }
+        self.drive_chunks = self.drive_chunks.max(status.drive_chunk_count());
+        member.status = status;
+        true
+    }
+
+    /// Advances the failure detector, and updates the peers in the view. Returns whether one has
+    /// changed. A node without a record stays in the view, marked as dead.
+    fn update_peers(&mut self) -> bool {
+        let local_node = self.local_process.0;
+        let records = self.records.others.iter();
+        let heartbeats = records
+            .filter(|((node, _), _)| *node != local_node && self.nodes.contains(node))
+            .map(|(process, record)| (*process, record.heartbeat));
+        self.detector.tick(&heartbeats.collect());
+        let mut peers = self.peers.iter();
+        self.is_calm = peers.all(|peer| self.detector.is_on_time(*peer));
+
+        let processes = self.detector.current_processes();
+        let mut has_changed = false;
+        for (node, (member, _)) in &mut self.members {
+            if *node != local_node && !processes.contains_key(node) {
+                has_changed |= std::mem::take(&mut member.alive);
+            }
         }
         for (node, (incarnation, alive)) in processes {
-            let status = if node == self.local_process.0 {
-                self.status.borrow().clone()
-            } else {
-                let cached = self.statuses.get(&(node, incarnation));
-                cached.map(|(_, status)| status.clone()).unwrap_or_default()
+            let Some(record) = self.records.others.get(&(node, incarnation)) else {
+                continue;
             };
-            let member = Member {
-                node,
-                incarnation,
-                alive,
-                status,
-            };
-            changed |= members.get(&node) != Some(&member);
-            members.insert(node, member);
+            let known = self.members.get(&node);
+            let known = known.map(|(member, version)| (member.incarnation, member.alive, *version));
+            if known != Some((incarnation, alive, record.version)) {
+                let member = Member {
+                    node,
+                    incarnation,
+                    alive,
+                    status: NodeStatus::from_key_values(record.key_values()),
+                };
+                self.members.insert(node, (member, record.version));
+                has_changed = true;
+            }
         }
-        drop(members);
-        if changed {
-            self.view.changes.send_modify(|changes| *changes += 1);
-        }
+        has_changed
     }
 }

@@ -1,7 +1,7 @@
 //! Failure detection and node status, by gossip.
 //!
-//! This crate runs the chitchat protocol over a [`GossipOutbox`], so that gossip shares the
-//! transport of all other node traffic. It derives liveness from the gossiped heartbeats.
+//! Nodes exchange heartbeats and status through a [`GossipOutbox`], so that gossip shares the
+//! transport of all other node traffic. Liveness is derived from the heartbeats.
 //!
 //! # Invariants
 //!
@@ -23,11 +23,9 @@ mod error;
 mod failure_detector;
 mod gossip;
 mod node_status;
-mod pacing;
-mod transport;
-mod validator;
+mod records;
+mod wire;
 
 pub use error::Error;
-pub use gossip::{Member, Membership};
+pub use gossip::{GossipOutbox, Member, Membership};
 pub use node_status::{DriveBacking, NodeDriveStatus, NodeHealStatus, NodeStatus};
-pub use transport::GossipOutbox;

@@ -1,11 +1,11 @@
 //! Tests of gossip over an in-memory network with partitions and message loss, in virtual time.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv6Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use chitchat::{ChitchatId, Serializable};
 use membership::{GossipOutbox, Member, Membership, NodeDriveStatus, NodeStatus};
 use parking_lot::Mutex;
 use tokio::time::{Instant, advance, sleep, timeout};
@@ -46,7 +46,7 @@ impl GossipOutbox for Link {
 }
 
 impl Network {
-    async fn start(self: &Arc<Self>, node: u64, start: u64, nodes: u64) -> Arc<Membership> {
+    fn start(self: &Arc<Self>, node: u64, start: u64, nodes: u64) -> Arc<Membership> {
         let link = Link {
             from: NodeId::new(node),
             network: Arc::clone(self),
@@ -58,7 +58,7 @@ impl Network {
             (1..=nodes).map(NodeId::new).collect(),
             Arc::new(link),
         );
-        let members = members.await.expect("gossip starts");
+        let members = members.expect("gossip starts");
         self.nodes
             .lock()
             .insert(NodeId::new(node), Arc::clone(&members));
@@ -69,7 +69,7 @@ impl Network {
     async fn cluster(self: &Arc<Self>, nodes: u64) -> Vec<Arc<Membership>> {
         let mut all = Vec::new();
         for node in 1..=nodes {
-            all.push(self.start(node, 100 * node, nodes).await);
+            all.push(self.start(node, 100 * node, nodes));
         }
         let ids: Vec<u64> = (1..=nodes).collect();
         for members in &all {
@@ -78,9 +78,9 @@ impl Network {
         all
     }
 
-    async fn stop(&self, node: u64) {
+    fn stop(&self, node: u64) {
         let members = self.nodes.lock().remove(&NodeId::new(node));
-        members.expect("node is running").stop().await;
+        members.expect("node is running").stop();
     }
 
     fn cut(&self, node: u64, others: impl Iterator<Item = u64>) {
@@ -155,7 +155,7 @@ async fn dead_node_is_detected_within_1500_ms() {
         let all = network.cluster(nodes).await;
         sleep(Duration::from_secs(10)).await;
         let started = Instant::now();
-        network.stop(2).await;
+        network.stop(2);
         for members in all.iter().filter(|members| !Arc::ptr_eq(members, &all[1])) {
             wait_for_view(members, 1_500, |view| !view[1].alive).await;
             let others = nodes as usize - 1;
@@ -169,8 +169,8 @@ async fn dead_node_is_detected_within_1500_ms() {
 async fn restarted_node_has_new_incarnation() {
     let network = Arc::new(Network::default());
     let all = network.cluster(5).await;
-    network.stop(3).await;
-    let restarted = network.start(3, 7, 5).await;
+    network.stop(3);
+    let restarted = network.start(3, 7, 5);
     for members in all.iter().filter(|members| !Arc::ptr_eq(members, &all[2])) {
         let new = |view: &[Member]| view[2].alive && view[2].incarnation == StartId::new(7);
         wait_for_view(members, 1_000, new).await;
@@ -248,30 +248,39 @@ async fn detection_takes_about_one_second_at_any_phase_of_the_rounds() {
         let network = Arc::new(Network::default());
         let mut all = Vec::new();
         for node in 1..=4 {
-            all.push(network.start(node, node, 4).await);
+            all.push(network.start(node, node, 4));
             sleep(Duration::from_millis(7 + 13 * phase * node % 100)).await;
         }
         sleep(Duration::from_millis(2_000 + 33 * phase)).await;
-        network.stop(2).await;
+        network.stop(2);
         let elapsed = wait_for_view(&all[0], 1_400, |view| !view[1].alive).await;
         assert!(elapsed >= Duration::from_millis(900), "{elapsed:?}");
         for members in &all {
-            members.stop().await;
+            members.stop();
         }
     }
 }
 
-fn process(node: u64, start: u64) -> ChitchatId {
-    let address = format!("[fd00::{node:x}]:1").parse().expect("an address");
-    ChitchatId::new(node.to_string(), start, address)
+fn string(text: &str) -> Vec<u8> {
+    block(0, text.as_bytes()).split_off(1)
+}
+
+fn process(node: u64, start: u64) -> Vec<u8> {
+    named_process(&node.to_string(), node, start)
+}
+
+fn named_process(name: &str, node: u64, start: u64) -> Vec<u8> {
+    let address: Ipv6Addr = format!("fd00::{node:x}").parse().expect("an address");
+    let address = [&[6][..], &address.octets(), &[1, 0]].concat();
+    [string(name), start.to_le_bytes().into(), address].concat()
 }
 
 /// Builds a SYN-ACK with a digest and an empty delta.
-fn digest(processes: impl IntoIterator<Item = ChitchatId>, heartbeat: u64) -> Bytes {
+fn digest(processes: impl IntoIterator<Item = Vec<u8>>, heartbeat: u64) -> Bytes {
     let mut entries = Vec::new();
     let mut count = 0_u16;
     for process in processes {
-        process.serialize(&mut entries);
+        entries.extend(process);
         entries.extend([heartbeat, 0, 0].into_iter().flat_map(u64::to_le_bytes));
         count += 1;
     }
@@ -282,9 +291,9 @@ fn digest(processes: impl IntoIterator<Item = ChitchatId>, heartbeat: u64) -> By
 }
 
 /// Builds an ACK with the delta of one process, whose keys are deleted up to version `deleted`.
-fn delta(process: ChitchatId, deleted: u64, ops: &[Vec<u8>]) -> Bytes {
+fn delta(process: Vec<u8>, deleted: u64, ops: &[Vec<u8>]) -> Bytes {
     let mut delta = vec![0];
-    process.serialize(&mut delta);
+    delta.extend(process);
     delta.extend([deleted, 0].into_iter().flat_map(u64::to_le_bytes));
     delta.extend(ops.concat());
     [&[0x53, 0xb0, 0, 2][..], &block(2, &delta), &[0]]
@@ -298,9 +307,7 @@ fn block(tag: u8, bytes: &[u8]) -> Vec<u8> {
 }
 
 fn value(key: &str, value: &str, version: u64) -> Vec<u8> {
-    let mut ops = vec![1];
-    key.to_owned().serialize(&mut ops);
-    value.to_owned().serialize(&mut ops);
+    let ops = [vec![1], string(key), string(value)].concat();
     [&ops[..], &version.to_le_bytes(), &[0]].concat()
 }
 
@@ -351,8 +358,8 @@ async fn flood_of_forged_processes_does_not_stop_gossip() {
     }
     assert!(all.iter().any(|members| members.rejected_messages() > 0));
     // New processes are accepted only after the forged ones expire.
-    network.stop(2).await;
-    network.start(2, 7, 3).await;
+    network.stop(2);
+    network.start(2, 7, 3);
     let new = |view: &[Member]| view[1].alive && view[1].incarnation == StartId::new(7);
     wait_for_view(&all[0], 200_000, new).await;
 }
@@ -360,19 +367,19 @@ async fn flood_of_forged_processes_does_not_stop_gossip() {
 #[tokio::test(start_paused = true)]
 async fn invalid_messages_are_rejected_and_counted() {
     let network = Arc::new(Network::default());
-    let members = network.start(1, 100, 2).await;
+    let members = network.start(1, 100, 2);
     let known_node = NodeId::new(2);
     let unknown_node = NodeId::new(3);
     // Magic number, version, kind (ACK) and an empty delta.
     let good = Bytes::from_static(&[0x53, 0xb0, 0, 2, 0]);
     let foreign = b"\x53\xb0\0\0\0\0\x05\0other";
-    let misnamed = ChitchatId {
-        node_id: "x".repeat(40_000).into(),
-        ..process(2, 7)
-    };
+    let misnamed = named_process(&"x".repeat(40_000), 2, 7);
     // A few bytes that decompress to 63,000.
     let compressed = zstd::bulk::compress(&max_version(5).repeat(7000), 0).unwrap();
-    let bomb = [&good[..4], &block(1, &compressed).repeat(100), &[0]].concat();
+    let start = delta(process(2, 7), 0, &[]);
+    let start = &start[..start.len() - 1];
+    let bomb = |blocks| [start, &block(1, &compressed).repeat(blocks), &[0]].concat();
+    members.receive(known_node, bomb(1).into());
     members.receive(known_node, good.clone());
     members.receive(known_node, digest([process(2, 7)], 5));
     members.receive(known_node, delta(process(2, 7), 0, &[value("a", "b", 5)]));
@@ -394,7 +401,7 @@ async fn invalid_messages_are_rejected_and_counted() {
             known_node,
             delta(process(1, 100), 0, &[value("a", "b", 9), max_version(8)]),
         ),
-        (known_node, bomb.into()),
+        (known_node, bomb(100).into()),
         (known_node, [&good[..], b"x"].concat().into()),
         (known_node, [&good[..], &[0; 64 << 10]].concat().into()),
     ];
@@ -405,7 +412,7 @@ async fn invalid_messages_are_rejected_and_counted() {
         assert_eq!(members.rejected_messages(), rejected);
     }
     assert!(!members.has_stopped());
-    members.stop().await;
+    members.stop();
     tokio::time::sleep(Duration::from_secs(1)).await;
     assert!(members.has_stopped());
     let unknown_node = Link {
@@ -420,5 +427,5 @@ async fn invalid_messages_are_rejected_and_counted() {
         nodes,
         Arc::new(unknown_node),
     );
-    assert!(start.await.is_err());
+    assert!(start.is_err());
 }

@@ -233,7 +233,7 @@ impl ClusterHandle {
     pub fn shutdown(mut self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             self.tasks.shutdown().await;
-            self.publisher.members.stop().await;
+            self.publisher.members.stop();
         })
     }
 }

@@ -224,7 +224,7 @@ fn start_cluster_node<'a>(
         let (host, peers) = connect(acceptor, &node_config, &topology, &node_ca, &mut tasks).await;
         exchange_log_positions(&topology, &host).await;
         let gossip = GossipSender::new(&peers);
-        let members = start_gossip(acceptor, &topology, &host, Arc::clone(&gossip)).await?;
+        let members = start_gossip(acceptor, &topology, &host, Arc::clone(&gossip))?;
         let cluster_state = start_raft(&node_config, &topology, &members, &peers).await?;
         *bootstrapper.cluster_state.lock() = Arc::downgrade(&cluster_state);
         gossip.follow_probes(&cluster_state);
@@ -710,7 +710,7 @@ async fn format_and_open(
     topology.map_err(|_| DiscoveryError::Interrupted)?
 }
 
-async fn start_gossip(
+fn start_gossip(
     acceptor: &PeerAcceptor,
     topology: &Topology,
     host: &RpcServer,
@@ -718,8 +718,7 @@ async fn start_gossip(
 ) -> Result<Arc<Membership>, ClusterError> {
     let nodes = topology.nodes().into_iter().collect();
     let cluster = topology.deployment.to_string();
-    let members =
-        Membership::start(topology.node_id, acceptor.start, cluster, nodes, transport).await?;
+    let members = Membership::start(topology.node_id, acceptor.start, cluster, nodes, transport)?;
     topology.secret_store.follow(&members);
     let service = Arc::new(GossipService(Arc::clone(&members)));
     host.register_service(service);
