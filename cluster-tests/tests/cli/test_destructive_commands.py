@@ -399,3 +399,12 @@ def test_making_a_prefix_private_fails_while_its_bucket_is_public(server):
     mc("anonymous", "set", "private", remote)
     mc("anonymous", "set", "private", f"{remote}/secret/")
     assert server.raw_request("GET", f"/{remote.partition('/')[2]}/secret/a")[0] == 403
+
+
+@pytest.mark.slow
+def test_recursive_removal_covers_every_page_of_the_listing(server):
+    mc, remote, contents = bucket_with(server, {"d2": b"kept"})
+    write(mc, {f"d/{number}": b"" for number in range(1002)})
+    mc("cp", "--recursive", "d", remote)
+    assert len(mc.records("rm", "--recursive", "--force", f"{remote}/d")) == 1002
+    assert contents() == {"d2": b"kept"}

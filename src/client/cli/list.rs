@@ -7,8 +7,9 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use s3_client::{ApiResponse, ListKind, ListQuery, PageEntry, S3Client};
+use s3_client::{ApiResponse, ListKind, ListPage, ListQuery, PageEntry, S3Client};
 use s3_types::parse_http_date;
+use tokio::task::{JoinHandle, spawn};
 use types::Timestamp;
 
 use crate::error::Error;
@@ -171,7 +172,7 @@ pub(crate) enum Depth {
 
 /// A lazily read remote or local listing.
 pub(crate) enum Listing {
-    Remote(BucketLister),
+    Remote(Box<BucketLister>),
     Local(DirWalker),
 }
 
@@ -194,6 +195,9 @@ pub(crate) struct BucketLister {
     mode: ListMode,
     /// The request for the next page, or `None` after the last page.
     next_page: Option<ListQuery>,
+    reads_ahead: bool,
+    /// The response to `next_page`, if it has been requested.
+    requested_page: Option<JoinHandle<Result<ListPage, s3_client::Error>>>,
     page: VecDeque<ListEntry>,
     /// State for [`ListMode::includes`], kept here because a key's versions can span pages.
     last_resolved_key: Option<String>,
@@ -249,8 +253,18 @@ impl BucketLister {
             folder_len,
             mode,
             next_page: Some(query),
+            reads_ahead: false,
+            requested_page: None,
             page: VecDeque::new(),
             last_resolved_key: None,
+        }
+    }
+
+    /// Requests each page while the caller works on the previous one.
+    pub(crate) fn read_ahead(self) -> Self {
+        Self {
+            reads_ahead: true,
+            ..self
         }
     }
 
@@ -265,7 +279,16 @@ impl BucketLister {
     }
 
     async fn fetch_page(&mut self, query: &ListQuery) -> Result<(), Error> {
-        let page = self.client.list_page(&self.bucket, query).await?;
+        let page = match self.requested_page.take() {
+            Some(requested) => requested.await??,
+            None => self.client.list_page(&self.bucket, query).await?,
+        };
+        if let Some(next) = page.next.clone().filter(|_| self.reads_ahead) {
+            let client = Arc::clone(&self.client);
+            let bucket = self.bucket.clone();
+            let request = async move { client.list_page(&bucket, &next).await };
+            self.requested_page = Some(spawn(request));
+        }
         let objects = page.entries.into_iter();
         let objects = objects.map(|entry| ListEntry::from_page(entry, self.mode.operation()));
         let folders = page.prefixes.into_iter().map(ListEntry::folder);

@@ -374,12 +374,12 @@ impl Session {
             Location::Local(path) => Listing::Local(DirWalker::new(path, depth)?),
             Location::Remote(remote) => {
                 remote.require_bucket()?;
-                Listing::Remote(BucketLister::in_folder(
+                Listing::Remote(Box::new(BucketLister::in_folder(
                     self.client(&remote.alias)?,
                     remote,
                     mode,
                     depth,
-                ))
+                )))
             }
         })
     }

@@ -1,5 +1,7 @@
 //! DeleteObject and DeleteObjects.
 
+use std::collections::BTreeMap;
+
 use http::{HeaderMap, Method, StatusCode};
 use s3_types::{Document, Element, iso8601};
 use types::Timestamp;
@@ -48,18 +50,16 @@ impl RemoteKey<'_> {
         Ok(Deleted { marker_id })
     }
 
-    /// Finds the outcome for a version of this key in a `DeleteResult`.
-    fn find_outcome(self, result: &Element, id: Option<&str>) -> Result<Deleted, Error> {
+    /// Finds the outcome for a version among this key's entries in a `DeleteResult`.
+    fn find_outcome(self, entries: &[&Element], id: Option<&str>) -> Result<Deleted, Error> {
         // A server may omit the ID `null`, or report that of a marker in the second field only.
         let has_id = |entry: &Element, id: &str| match child_text(entry, "VersionId") {
             "" => id == NULL_VERSION || id == child_text(entry, "DeleteMarkerVersionId"),
             reported => reported == id,
         };
         let find = |name: &str| {
-            let mut entries = result.children.iter().filter(|entry| entry.name == name);
-            entries.find(|entry| {
-                child_text(entry, "Key") == self.key && id.is_none_or(|id| has_id(entry, id))
-            })
+            let mut entries = entries.iter().filter(|entry| entry.name == name);
+            entries.find(|entry| id.is_none_or(|id| has_id(entry, id)))
         };
         if let Some(error) = find("Error") {
             return Err(Error::Api(Box::new(ApiError {
@@ -110,13 +110,21 @@ impl S3Client {
         let request = request.bypass_governance(bypass_governance);
         let request = request.body(document.finish()).with_content_md5();
         let result = self.send(&request).await?.parse_xml("DeleteResult")?;
+        let mut by_key = BTreeMap::<_, Vec<_>>::new();
+        for entry in &result.children {
+            by_key
+                .entry(child_text(entry, "Key"))
+                .or_default()
+                .push(entry);
+        }
         let outcomes = objects.iter().map(|Deletion { key, version, .. }| {
             let object = RemoteKey {
                 client: self,
                 bucket,
                 key,
             };
-            object.find_outcome(&result, version.as_deref())
+            let entries = by_key.get(key.as_str()).map_or(&[][..], Vec::as_slice);
+            object.find_outcome(entries, version.as_deref())
         });
         Ok(outcomes.collect())
     }

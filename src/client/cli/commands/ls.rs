@@ -139,7 +139,7 @@ impl LsArgs {
                     self.depth(),
                 );
                 return self
-                    .print_listing(session, Listing::Remote(lister), &url, "", total)
+                    .print_listing(session, Listing::Remote(Box::new(lister)), &url, "", total)
                     .await;
             }
             _ => {

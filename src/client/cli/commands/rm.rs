@@ -273,7 +273,8 @@ impl RmArgs {
         let base = target.key.rsplit('/').next().unwrap_or_default().to_owned();
         let folder = target.key[..target.key.len() - base.len()].to_owned();
         let mut lister =
-            BucketLister::with_prefix(Arc::clone(client), target, mode, Depth::Recursive);
+            BucketLister::with_prefix(Arc::clone(client), target, mode, Depth::Recursive)
+                .read_ahead();
         let mut deleter = BatchDeleter::new(&session.program, Arc::clone(client), target);
         deleter.bypass_governance = self.bypass;
         while let Some(entry) = lister.next().await? {
