@@ -1,22 +1,18 @@
 //! Checksums for uploads and verification of downloads.
 
+use std::ops::Range;
 use std::vec;
 
 use http::HeaderMap;
 use md5::{Digest, Md5};
-use s3_types::{Checksum, ChecksumAlgorithm, Checksummer, composite_checksum};
+use s3_types::{
+    Checksum, ChecksumAlgorithm, ChecksumType, Checksummer, combine_crcs, composite_checksum,
+};
 use types::Etag;
 
 /// The default upload checksum. It is widely supported, and part checksums can be combined into a
 /// full-object checksum.
 pub(crate) const DEFAULT_ALGORITHM: ChecksumAlgorithm = ChecksumAlgorithm::Crc32c;
-
-/// Computes the checksum of `bytes`.
-pub(crate) fn compute_checksum(algorithm: ChecksumAlgorithm, bytes: &[u8]) -> Checksum {
-    let mut hasher = Checksummer::new(algorithm);
-    hasher.update(bytes);
-    hasher.finish()
-}
 
 /// Returns the ETag in an object's headers if it is the MD5 of the content.
 fn md5_etag(headers: &HeaderMap) -> Option<String> {
@@ -112,6 +108,40 @@ impl ChecksumVerifier {
         self
     }
 
+    /// Returns the algorithm, or `None` for an MD5 ETag.
+    pub(crate) fn algorithm(&self) -> Option<ChecksumAlgorithm> {
+        self.algorithm
+    }
+
+    /// Returns the ranges whose checksums [`Self::verify_ranges`] needs, or `None` if the content
+    /// must be hashed in order. `preferred` covers the object, and is used if any ranges will do.
+    pub(crate) fn independent_ranges(&self, preferred: Vec<Range<u64>>) -> Option<Vec<Range<u64>>> {
+        if self.part_count() == 0 {
+            let is_crc = ChecksumType::FullObject.check(self.algorithm?).is_ok();
+            return is_crc.then_some(preferred);
+        }
+        let mut end = 0_u64;
+        let mut parts = Vec::new();
+        for len in [self.part_remaining]
+            .iter()
+            .chain(self.part_lengths.as_slice())
+        {
+            let start = end;
+            end = start.checked_add(*len)?;
+            parts.push(start..end);
+        }
+        (end == preferred.last()?.end).then_some(parts)
+    }
+
+    /// Verifies the checksums and lengths of the [`Self::independent_ranges`], given in order.
+    pub(crate) fn verify_ranges(&self, ranges: &[(Checksum, u64)]) -> bool {
+        let actual = match self.part_count() {
+            0 => combine_crcs(ranges),
+            _ => composite_checksum(&Vec::from_iter(ranges.iter().map(|(part, _)| *part))),
+        };
+        actual.is_some_and(|actual| actual.to_text() == self.expected)
+    }
+
     pub(crate) fn update(&mut self, mut bytes: &[u8]) {
         while let Some((part, rest)) = usize::try_from(self.part_remaining)
             .ok()
@@ -154,6 +184,12 @@ mod tests {
     use super::*;
 
     const BYTES: &[u8] = b"some bytes of an object";
+
+    fn compute_checksum(algorithm: ChecksumAlgorithm, bytes: &[u8]) -> Checksum {
+        let mut hasher = Checksummer::new(algorithm);
+        hasher.update(bytes);
+        hasher.finish()
+    }
 
     fn verifier_for(headers: &[(&'static str, &str)]) -> Option<ChecksumVerifier> {
         let headers = headers.iter().map(|(name, value)| {
@@ -212,6 +248,37 @@ mod tests {
                 );
             }
         }
+    }
+
+    #[test]
+    fn only_crcs_and_composite_checksums_are_verified_in_ranges() {
+        let hash = |algorithm, range: &Range<u64>| {
+            let bytes = &BYTES[range.start as usize..range.end as usize];
+            (compute_checksum(algorithm, bytes), bytes.len() as u64)
+        };
+        let preferred = || vec![0..8, 8..16, 16..23];
+        for algorithm in ChecksumAlgorithm::ALL {
+            let whole = compute_checksum(algorithm, BYTES).to_base64();
+            let whole = verifier_for(&[(algorithm.header(), &whole)]).unwrap();
+            let sums = preferred().into_iter().map(|range| hash(algorithm, &range));
+            let mut sums: Vec<_> = sums.collect();
+            let is_crc = algorithm.as_str().starts_with("CRC");
+            assert_eq!(whole.independent_ranges(preferred()).is_some(), is_crc);
+            assert_eq!(whole.verify_ranges(&sums), is_crc);
+            sums.swap(0, 1);
+            assert!(!whole.verify_ranges(&sums));
+        }
+        let sums = [0..20, 20..23].map(|range| hash(DEFAULT_ALGORITHM, &range));
+        let text = composite_checksum(&sums.map(|(sum, _)| sum)).unwrap();
+        let composite = |lengths| {
+            let verifier = verifier_for(&[("x-amz-checksum-crc32c", &text.to_text())]);
+            verifier.unwrap().with_part_lengths(lengths)
+        };
+        let ranges = |lengths| composite(lengths).independent_ranges(preferred());
+        assert_eq!(ranges(vec![20, 3]), Some(vec![0..20, 20..23]));
+        assert_eq!(ranges(vec![20, 2]), None);
+        assert!(composite(vec![20, 3]).verify_ranges(&sums));
+        assert!(!composite(vec![20, 3]).verify_ranges(&[sums[1], sums[0]]));
     }
 
     #[test]

@@ -1,9 +1,7 @@
-//! Chunked reading of files, objects and standard input, with read-ahead.
+//! Chunked reading of files, objects and standard input.
 
-use std::fs::{self, File};
-use std::io::{self, BufRead, Read, StdinLock, stdin};
+use std::io::{ErrorKind, Read, stdin};
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -13,28 +11,56 @@ use futures_util::{StreamExt, TryStreamExt};
 use http::{HeaderMap, HeaderValue, Method};
 use indicatif::ProgressBar;
 use s3_client::{ApiRequest, ApiResponse, S3Client};
-use tokio::task::{spawn, spawn_blocking};
+use tokio::task::spawn_blocking;
 
+use crate::buffers::{BLOCK_LEN, BufferPool};
 use crate::checksum::ChecksumVerifier;
+use crate::download::{Download, RANGE_LEN};
 use crate::error::Error;
 use crate::list::ListEntry;
 use crate::location::RemotePath;
+use crate::part::Part;
+use crate::source_file::SourceFile;
 
-/// Minimum number of bytes per transfer request. Only the last chunk may be shorter.
-pub(crate) const MIN_CHUNK_LEN: u64 = 16 << 20;
+/// The part size of an upload, unless that would give too many parts.
+pub(crate) const DEFAULT_PART_LEN: u64 = 16 << 20;
 /// S3's limit on the number of parts in a multipart upload.
 pub(crate) const MAX_PARTS: u64 = 10_000;
-/// Bytes read ahead per stream, in addition to the chunk being consumed.
-const READ_AHEAD_LEN: u64 = 64 << 20;
+
+/// How a stream is split into the parts of an upload, unless the user chooses a size.
+#[derive(Clone, Copy)]
+pub(crate) enum PartSize {
+    /// The size for a stream of this many bytes.
+    ForLen(u64),
+    /// The length is unknown, so the size doubles every 1,000 parts to stay within [`MAX_PARTS`].
+    Growing,
+    /// Each chunk is a part.
+    Chunk,
+}
 
 /// An ordered stream of chunks, with optional checksum verification.
 pub(crate) struct ChunkStream {
     name: String,
     chunks: BoxStream<'static, Result<Bytes, Error>>,
+    part_size: PartSize,
     verifier: Option<ChecksumVerifier>,
 }
 
 impl ChunkStream {
+    pub(crate) fn new(
+        name: String,
+        chunks: BoxStream<'static, Result<Bytes, Error>>,
+        part_size: PartSize,
+        verifier: Option<ChecksumVerifier>,
+    ) -> Self {
+        Self {
+            name,
+            chunks: chunks.fuse().boxed(),
+            part_size,
+            verifier,
+        }
+    }
+
     /// Returns the next chunk, or `None` at the end.
     ///
     /// A checksum mismatch is reported only after the last chunk, in place of `None`.
@@ -63,138 +89,104 @@ impl ChunkStream {
         }
     }
 
-    /// Regroups the data into chunks of `len` bytes. The last one may be shorter.
-    pub(crate) fn rechunk(self, len: u64) -> Self {
-        let len = usize::try_from(len).unwrap_or(usize::MAX);
-        let start = (self.chunks.fuse(), Bytes::new());
-        let chunks = stream::try_unfold(start, move |(mut chunks, mut rest)| async move {
-            let mut chunk = Vec::new();
-            while chunk.len() < len {
+    /// Groups the chunks into parts of `len` bytes, or of the default size.
+    pub(crate) fn into_parts(self, len: Option<u64>) -> BoxStream<'static, Result<Part, Error>> {
+        let start = (self, Bytes::new(), 0_u64);
+        let parts = stream::try_unfold(start, move |(mut stream, mut rest, index)| async move {
+            let len = len.or(match stream.part_size {
+                PartSize::ForLen(total) => Some(part_len_for(total)),
+                PartSize::Growing => Some(DEFAULT_PART_LEN << (index / 1000).min(10)),
+                PartSize::Chunk => None,
+            });
+            let mut left = len.map_or(usize::MAX, |len| len.try_into().unwrap_or(usize::MAX));
+            let mut chunks = Vec::new();
+            while left > 0 && (len.is_some() || chunks.is_empty()) {
                 if rest.is_empty() {
-                    let Some(next) = chunks.try_next().await? else {
-                        break;
-                    };
-                    rest = next;
+                    match stream.next().await? {
+                        Some(chunk) => rest = chunk,
+                        None => break,
+                    }
                 }
-                chunk.extend_from_slice(&rest.split_to(rest.len().min(len - chunk.len())));
+                let chunk = rest.split_to(rest.len().min(left));
+                left -= chunk.len();
+                chunks.push(chunk);
             }
-            Ok((!chunk.is_empty()).then_some((Bytes::from(chunk), (chunks, rest))))
+            Ok((!chunks.is_empty()).then(|| (Part::Memory(chunks), (stream, rest, index + 1))))
         });
-        Self {
-            chunks: chunks.boxed(),
-            ..self
-        }
+        parts.boxed()
     }
 
     /// Streams a byte range of a regular file.
     pub(crate) fn from_file(path: &Path, range: Range<u64>) -> Result<Self, Error> {
-        if fs::metadata(path).is_ok_and(|metadata| !metadata.is_file()) {
-            let path = path.display();
-            return Err(Error::Usage(format!(
-                "`{path}` is not a regular file, so its size is unknown: use pipe"
-            )));
-        }
-        let file = Arc::new(File::open(path).map_err(Error::file(path))?);
-        let path: Arc<Path> = path.into();
         let name = path.display().to_string();
-        let read = move |(offset, len): (u64, usize)| {
-            let file = Arc::clone(&file);
-            let path = Arc::clone(&path);
-            async move {
-                let mut bytes = vec![0; len];
-                file.read_exact_at(&mut bytes, offset)
-                    .map_err(Error::file(&path))?;
-                Ok(Bytes::from(bytes))
-            }
-        };
-        Ok(Self {
-            name,
-            chunks: read_ahead(range, read),
-            verifier: None,
-        })
+        let file = SourceFile::open(path)?;
+        let part_size = PartSize::ForLen(file.len);
+        let chunks = file.stream(range);
+        let chunks = chunks.map_err(move |error| Error::file(&file.path)(error));
+        Ok(Self::new(name, chunks.boxed(), part_size, None))
     }
 
-    /// Wraps a stream of chunks that has no checksum.
-    pub(crate) fn from_chunks(
-        name: String,
-        chunks: BoxStream<'static, Result<Bytes, Error>>,
-    ) -> Self {
-        Self {
-            name,
-            chunks,
-            verifier: None,
-        }
-    }
-
-    /// Streams standard input. The length is unknown, so the chunk size doubles every 1,000 chunks
-    /// to stay within [`MAX_PARTS`].
+    /// Streams standard input.
     pub(crate) fn from_stdin() -> Self {
-        Self::from_stdin_with(|input, number| {
-            let mut bytes = Vec::new();
-            let len = MIN_CHUNK_LEN << (number / 1000).min(10);
-            input.take(len).read_to_end(&mut bytes).map(|_| bytes)
-        })
+        Self::from_reader(Path::new("-"), stdin(), BLOCK_LEN)
     }
 
     /// Streams standard input without waiting for full chunks, for pipes that are slow or endless.
     pub(crate) fn from_stdin_unbuffered() -> Self {
-        Self::from_stdin_with(|mut input, _| {
-            let bytes = input.fill_buf()?.to_vec();
-            input.consume(bytes.len());
-            Ok(bytes)
-        })
+        Self::from_reader(Path::new("-"), stdin(), 1)
     }
 
-    /// Streams standard input using `read_chunk`, which takes the chunk index and returns an empty
-    /// chunk at the end of input.
-    fn from_stdin_with(read_chunk: fn(StdinLock<'static>, u64) -> io::Result<Vec<u8>>) -> Self {
-        let chunks = stream::try_unfold(0, move |number| async move {
-            let read = spawn_blocking(move || read_chunk(stdin().lock(), number));
-            let read = read.await?;
-            let bytes = read.map_err(Error::file(Path::new("-")))?;
-            Ok((!bytes.is_empty()).then_some((Bytes::from(bytes), number + 1)))
+    /// Streams `reader` from blocking threads. All chunks but the last have `min_len` bytes or more.
+    pub(crate) fn from_reader(
+        path: &Path,
+        reader: impl Read + Send + 'static,
+        min_len: usize,
+    ) -> Self {
+        let start = (Some(reader), BufferPool::default(), path.to_owned());
+        let chunks = stream::try_unfold(start, move |(reader, buffers, path)| async move {
+            let Some(mut reader) = reader else {
+                return Ok(None);
+            };
+            let read = spawn_blocking(move || {
+                let mut block = buffers.take();
+                block.resize(BLOCK_LEN, 0);
+                let mut len = 0;
+                while len < min_len {
+                    match reader.read(&mut block[len..]) {
+                        Ok(0) => break,
+                        Ok(read) => len += read,
+                        Err(error) if error.kind() == ErrorKind::Interrupted => {}
+                        Err(error) => return Err(Error::file(&path)(error)),
+                    }
+                }
+                let chunk = buffers.share(block).slice(..len);
+                // A terminal reports the end of its input only once.
+                let reader = (len >= min_len).then_some(reader);
+                Ok((len > 0).then_some((chunk, (reader, buffers, path))))
+            });
+            read.await?
         });
-        Self {
-            name: "-".to_owned(),
-            chunks: chunks.boxed(),
-            verifier: None,
-        }
+        let name = path.display().to_string();
+        Self::new(name, chunks.boxed(), PartSize::Growing, None)
     }
 }
 
-/// Reads the chunks of `range` concurrently and yields them in order.
-fn read_ahead<R>(
-    range: Range<u64>,
-    read: impl Fn((u64, usize)) -> R + Send + 'static,
-) -> BoxStream<'static, Result<Bytes, Error>>
-where
-    R: Future<Output = Result<Bytes, Error>> + Send + 'static,
-{
-    let start = range.start;
-    let len = range.end.saturating_sub(range.start);
-    let chunk = chunk_len(len);
-    let starts = (0..len.div_ceil(chunk)).map(move |number| number * chunk);
-    let chunks = starts.map(move |offset| {
-        (
-            start + offset,
-            usize::try_from(chunk.min(len - offset)).unwrap_or(usize::MAX),
-        )
-    });
-    let concurrency = usize::try_from(READ_AHEAD_LEN / chunk).unwrap_or(1).max(1);
-    let reading = stream::iter(chunks).map(move |range| {
-        let reading = spawn(read(range));
-        async move { reading.await? }
-    });
-    reading.buffered(concurrency).boxed()
+/// Splits `range` into consecutive ranges of `len` bytes. The last one may be shorter.
+pub(crate) fn split_range(range: Range<u64>, len: u64) -> impl Iterator<Item = Range<u64>> {
+    let count = range.end.saturating_sub(range.start).div_ceil(len);
+    (0..count).map(move |index| {
+        let start = range.start + index * len;
+        start..range.end.min(start.saturating_add(len))
+    })
 }
 
-/// Returns a chunk size, in whole MiB, that splits `len` bytes into at most [`MAX_PARTS`] parts.
-fn chunk_len(len: u64) -> u64 {
+/// Returns a part size, in whole MiB, that splits `len` bytes into at most [`MAX_PARTS`] parts.
+pub(crate) fn part_len_for(len: u64) -> u64 {
     const MIB: u64 = 1 << 20;
     len.div_ceil(MAX_PARTS)
         .div_ceil(MIB)
         .saturating_mul(MIB)
-        .max(MIN_CHUNK_LEN)
+        .max(DEFAULT_PART_LEN)
 }
 
 /// An object, with its attributes as of a HEAD request or listing.
@@ -270,7 +262,7 @@ impl RemoteObject {
         Ok(head.map(|head| head.headers.clone()).unwrap_or_default())
     }
 
-    fn request(&self, method: Method) -> ApiRequest {
+    pub(crate) fn request(&self, method: Method) -> ApiRequest {
         let request = ApiRequest::new(method, &self.remote.bucket, &self.remote.key);
         let request = request.header("x-amz-checksum-mode", HeaderValue::from_static("ENABLED"));
         let request = request.headers(&self.client.transport.sse.access_headers(&self.remote));
@@ -295,59 +287,24 @@ impl RemoteObject {
         start: u64,
         progress: Option<ProgressBar>,
     ) -> Result<ChunkStream, Error> {
+        if self.entry.size > RANGE_LEN || start > 0 {
+            return Ok(Download::start(self, start, progress).await?.into_stream());
+        }
+        // A small object is verified before any of it is used.
         let name = self.remote.to_string();
-        let len = self.entry.size;
         let mut request = self.request(Method::GET);
         request.progress = progress;
-        if len <= MIN_CHUNK_LEN && start == 0 {
-            return Ok(ChunkStream {
-                name,
-                chunks: stream::once(async move { self.fetch(&request).await }).boxed(),
-                verifier: None,
-            });
-        }
-        let object = self.with_metadata().await?;
-        let verifier = match &object.head {
-            Some(head) if start == 0 => object.verifier(head).await?,
-            _ => None,
-        };
-        if let Ok(etag) = HeaderValue::from_str(&format!("\"{}\"", object.entry.etag)) {
-            request = request.header("if-match", etag);
-        }
-        let read = move |(offset, len): (u64, usize)| {
-            let client = Arc::clone(&object.client);
-            let request = request.clone();
-            async move {
-                let range = format!("bytes={offset}-{}", offset + len as u64 - 1);
-                let range =
-                    HeaderValue::from_str(&range).map_err(|_| Error::InvalidResponse(range))?;
-                let response = client.send(&request.header("range", range)).await?;
-                if response.body.len() == len {
-                    Ok(response.body)
-                } else {
-                    Err(Error::InvalidResponse(client.url()))
-                }
-            }
-        };
-        Ok(ChunkStream {
+        let chunks = stream::once(async move { self.fetch(&request).await });
+        Ok(ChunkStream::new(
             name,
-            chunks: read_ahead(start..len, read),
-            verifier,
-        })
-    }
-
-    /// Downloads one part of a multipart object in a single request.
-    pub(crate) async fn fetch_part(&self, number: u32) -> Result<Bytes, Error> {
-        let request = self
-            .request(Method::GET)
-            .query("partNumber", &number.to_string());
-        let response = self.client.send(&request).await?;
-        self.check_response(&response)?;
-        Ok(response.body)
+            chunks.boxed(),
+            PartSize::Chunk,
+            None,
+        ))
     }
 
     /// Rejects a response that is not an object, such as a proxy's maintenance page.
-    fn check_response(&self, response: &ApiResponse) -> Result<(), Error> {
+    pub(crate) fn check_response(&self, response: &ApiResponse) -> Result<(), Error> {
         let etag = response.header("etag").trim_matches('"');
         // The object may have been replaced, and a file in a ZIP object may have no ETag.
         let is_from_s3 = response.headers.contains_key("x-amz-request-id");
@@ -372,7 +329,10 @@ impl RemoteObject {
     }
 
     /// Builds a checksum verifier from `response`, fetching part sizes for a composite checksum.
-    async fn verifier(&self, response: &ApiResponse) -> Result<Option<ChecksumVerifier>, Error> {
+    pub(crate) async fn verifier(
+        &self,
+        response: &ApiResponse,
+    ) -> Result<Option<ChecksumVerifier>, Error> {
         let Some(verifier) = ChecksumVerifier::from_headers(&response.headers) else {
             return Ok(None);
         };
@@ -396,29 +356,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn chunk_len_respects_part_limit() {
+    fn part_len_respects_part_limit() {
         for len in [
             0,
             1,
-            MIN_CHUNK_LEN,
-            MIN_CHUNK_LEN * MAX_PARTS,
-            MIN_CHUNK_LEN * MAX_PARTS + 1,
+            DEFAULT_PART_LEN,
+            DEFAULT_PART_LEN * MAX_PARTS,
+            DEFAULT_PART_LEN * MAX_PARTS + 1,
             50 << 40,
         ] {
-            let chunk = chunk_len(len);
+            let chunk = part_len_for(len);
             assert!(
-                chunk >= MIN_CHUNK_LEN && len.div_ceil(chunk) <= MAX_PARTS,
+                chunk >= DEFAULT_PART_LEN && len.div_ceil(chunk) <= MAX_PARTS,
                 "{len}"
             );
         }
-        assert_eq!(chunk_len(MIN_CHUNK_LEN * MAX_PARTS), MIN_CHUNK_LEN);
+        assert_eq!(part_len_for(DEFAULT_PART_LEN * MAX_PARTS), DEFAULT_PART_LEN);
     }
 
     #[tokio::test(flavor = "multi_thread")]
     async fn streams_file_in_order_and_fails_when_truncated() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("f");
-        let len = usize::try_from(3 * MIN_CHUNK_LEN + 5).unwrap();
+        let len = usize::try_from(3 * DEFAULT_PART_LEN + 5).unwrap();
         let bytes: Vec<u8> = (0..len).map(|i| (i / 1000) as u8).collect();
         std::fs::write(&path, &bytes).unwrap();
         let mut stream = ChunkStream::from_file(&path, 0..len as u64).unwrap();

@@ -20,7 +20,7 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use crate::checksum::DEFAULT_ALGORITHM;
-use crate::chunk_stream::{ChunkStream, MIN_CHUNK_LEN, RemoteObject};
+use crate::chunk_stream::{ChunkStream, DEFAULT_PART_LEN, RemoteObject};
 use crate::error::Error;
 use crate::file_attrs::{self, FileAttrs};
 use crate::list::ListEntry;
@@ -31,14 +31,15 @@ use crate::move_source::MoveSource;
 use crate::object_attrs::{ORIGIN_TIME_HEADER, preserving_headers};
 use crate::output::{Output, format_size, one_line};
 use crate::resume::ResumeFile;
-use crate::save::{Commit, save_to_file};
+use crate::save::{Commit, Destination};
 use crate::session::{Resource, Session};
+use crate::source_file::SourceFile;
 use crate::tags;
 use crate::upload::{PartOptions, Upload, metadata_headers};
 
 /// Default number of concurrent copies.
 const DEFAULT_CONCURRENCY: usize = 16;
-/// Limit on concurrent large copies, each of which buffers several chunks in memory.
+/// Limit on concurrent large copies, each of which sends several requests at once.
 const LARGE_COPY_CONCURRENCY: usize = 2;
 /// Threshold and minimum part size of server-side multipart copies, which keep each request short.
 const COPY_PART_LEN: u64 = 128 << 20;
@@ -100,7 +101,13 @@ impl CopyOptions {
                     .then(|| (IF_NONE_MATCH, HeaderValue::from_static("*"))),
             ),
             algorithm: self.algorithm.unwrap_or(DEFAULT_ALGORITHM),
-            parts: self.parts,
+            parts: PartOptions {
+                len: self
+                    .disable_multipart
+                    .then_some(u64::MAX)
+                    .or(self.parts.len),
+                ..self.parts
+            },
             progress: None,
         })
     }
@@ -320,10 +327,11 @@ impl Copier {
     ) -> Result<(), Error> {
         if self.options.disable_multipart
             && len > MAX_SINGLE_PUT_LEN
-            && matches!(to, Location::Remote(_))
+            && matches!((&from, to), (Resource::Object(_), Location::Remote(_)))
         {
             return Err(Error::Usage(format!(
-                "`{to}` exceeds the 5GiB that --disable-multipart allows: omit that flag"
+                "`{to}` exceeds the 5GiB that --disable-multipart allows for a copy of an object: \
+                 omit that flag"
             )));
         }
         if let Location::Remote(to) = to {
@@ -334,7 +342,7 @@ impl Copier {
         } else {
             None
         };
-        let _permit = if len > MIN_CHUNK_LEN {
+        let _permit = if len > DEFAULT_PART_LEN {
             self.large_copies.acquire().await.ok()
         } else {
             None
@@ -427,9 +435,16 @@ impl Copier {
         to: &Location,
         conditions: &HeaderMap,
     ) -> Result<Option<Stored>, Error> {
-        let mut attrs = FileAttrs::default();
-        let (stream, path) = match (from, to) {
-            (Resource::Folder, _) => return Ok(None),
+        let destination = |path: &Path| Destination {
+            commit: match (self.options.keeps_existing, self.options.remove_source) {
+                (true, _) => Commit::Create,
+                (false, true) => Commit::ReplaceDurably,
+                (false, false) => Commit::Replace,
+            },
+            ..Destination::new(path)
+        };
+        match (from, to) {
+            (Resource::Folder, _) => {}
             (Resource::File(path, entry), Location::Remote(to)) => {
                 return self.upload_file(path, entry, to).await.map(Some);
             }
@@ -440,25 +455,22 @@ impl Copier {
                     .map(Some);
             }
             (Resource::File(path, entry), Location::Local(to)) => {
+                let mut to = destination(to);
                 if self.options.preserve_attrs {
-                    attrs = FileAttrs::from_file(path)?;
+                    to.attrs = FileAttrs::from_file(path)?;
                 }
-                (ChunkStream::from_file(path, 0..entry.size)?, to)
+                let stream = ChunkStream::from_file(path, 0..entry.size)?;
+                to.save_stream(stream).await?;
             }
             (Resource::Object(object), Location::Local(to)) => {
+                let mut to = destination(to);
                 if self.options.preserve_attrs {
-                    attrs = FileAttrs::from_object(object.clone()).await?;
+                    to.attrs = FileAttrs::from_object(object.clone()).await?;
                 }
                 let progress = Some(self.progress.clone());
-                (object.clone().download(progress).await?, to)
+                to.save_object(object.clone(), progress).await?;
             }
-        };
-        let commit = match (self.options.keeps_existing, self.options.remove_source) {
-            (true, _) => Commit::Create,
-            (false, true) => Commit::ReplaceDurably,
-            (false, false) => Commit::Replace,
-        };
-        save_to_file(stream, path, &attrs, commit).await?;
+        }
         Ok(None)
     }
 
@@ -468,7 +480,7 @@ impl Copier {
         entry: &ListEntry,
         remote: &RemotePath,
     ) -> Result<Stored, Error> {
-        let stream = ChunkStream::from_file(path, 0..entry.size)?;
+        let file = SourceFile::open(path)?;
         let mime = mime_guess::from_path(path).first_or_octet_stream();
         let mut headers = HeaderMap::new();
         if let Ok(mime) = HeaderValue::from_str(mime.as_ref()) {
@@ -488,9 +500,6 @@ impl Copier {
             let attrs = header_value(&FileAttrs::from_file(path)?.0)?;
             upload.headers.insert(file_attrs::HEADER, attrs);
         }
-        if self.options.disable_multipart {
-            return upload.run_single_put(stream).await;
-        }
         let resume_file = || {
             let path = fs::canonicalize(path).ok()?;
             let modified = entry.modified.as_millis().to_string();
@@ -507,12 +516,12 @@ impl Copier {
                 &identity.each_ref().map(String::as_str),
             )
         };
-        let resume_file = if entry.size > MIN_CHUNK_LEN {
+        let resume_file = if entry.size > DEFAULT_PART_LEN && !self.options.disable_multipart {
             resume_file()
         } else {
             None
         };
-        upload.run(stream, resume_file).await
+        upload.run_file(file, resume_file).await
     }
 
     fn new_upload(&self, to: &RemotePath, headers: HeaderMap) -> Result<Upload, Error> {
@@ -565,12 +574,7 @@ impl Copier {
         let mut upload = self.new_upload(remote, headers)?;
         upload.conditions.extend(conditions.clone());
         if !is_server_side {
-            let stream = object.download(None).await?;
-            return if self.options.disable_multipart {
-                upload.run_single_put(stream).await
-            } else {
-                upload.run(stream, None).await
-            };
+            return upload.run(object.download(None).await?).await;
         }
         if object.entry.size > COPY_PART_LEN && !self.options.disable_multipart {
             return match copy_in_parts(&object, &upload, Some(upload.algorithm)).await {

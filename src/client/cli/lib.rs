@@ -16,6 +16,7 @@
 //! ```
 
 mod buckets;
+mod buffers;
 mod checksum;
 mod chunk_stream;
 mod commands;
@@ -24,6 +25,7 @@ mod config;
 mod content;
 mod copy;
 mod delete;
+mod download;
 mod error;
 mod file_attrs;
 mod help;
@@ -36,11 +38,13 @@ mod metrics;
 mod move_source;
 mod object_attrs;
 mod output;
+mod part;
 mod presigned_post;
 mod resume;
 mod run;
 mod save;
 mod session;
+mod source_file;
 mod sse;
 mod syntax;
 mod tags;

@@ -4,7 +4,6 @@
 //! file is a sequence of records. Losing it only causes the data to be compared again.
 
 use std::fs;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use parking_lot::Mutex;
@@ -13,6 +12,7 @@ use sha2::{Digest, Sha256};
 use crate::error::Error;
 use crate::location::Location;
 use crate::session::{Resource, Session};
+use crate::source_file::change_times;
 
 pub(crate) type Record = [u8; 16];
 
@@ -33,15 +33,9 @@ impl ContentId {
         (!etag.is_empty()).then(|| Self(etag.to_owned()))
     }
 
-    /// Includes the status change time, which a program cannot set back.
     pub(crate) fn of_file(path: &Path) -> Option<Self> {
         let file = fs::metadata(path).ok()?;
-        let times = [
-            file.mtime(),
-            file.mtime_nsec(),
-            file.ctime(),
-            file.ctime_nsec(),
-        ];
+        let times = change_times(&file);
         let path = std::path::absolute(path).ok()?;
         Some(Self(format!("{} {} {times:?}", path.display(), file.len())))
     }

@@ -4,20 +4,23 @@ use std::collections::BTreeMap;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 
-use bytes::Bytes;
+use futures_util::stream::{self, BoxStream};
+use futures_util::{StreamExt, TryStreamExt};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use indicatif::ProgressBar;
 use s3_client::{
-    Payload, RemoteKey, S3Client, Stored, UploadedPart, decode_metadata, is_metadata_header,
+    DigestedBody, Error as ClientError, Payload, RemoteKey, S3Client, Stored, UploadedPart,
+    decode_metadata, is_metadata_header,
 };
 use s3_types::{ChecksumAlgorithm, ChecksumType};
-use tokio::task::JoinSet;
+use tokio::task::{JoinSet, spawn_blocking};
 
-use crate::checksum::compute_checksum;
-use crate::chunk_stream::{ChunkStream, MAX_PARTS};
+use crate::chunk_stream::{ChunkStream, MAX_PARTS, part_len_for, split_range};
 use crate::error::Error;
 use crate::location::RemotePath;
+use crate::part::Part;
 use crate::resume::ResumeFile;
+use crate::source_file::{SourceFile, changed_error};
 
 /// Default number of parts uploaded concurrently.
 const DEFAULT_PART_CONCURRENCY: usize = 4;
@@ -57,46 +60,75 @@ impl PartOptions {
 }
 
 impl Upload {
-    /// Uploads `stream`, as a multipart upload if it has more than one chunk.
-    ///
-    /// With a `resume_file`, a failed upload is left open for the next attempt. Without one, it is
-    /// aborted.
-    pub(crate) async fn run(
-        self,
-        mut stream: ChunkStream,
-        resume_file: Option<ResumeFile>,
-    ) -> Result<Stored, Error> {
-        if let Some(len) = self.parts.len {
-            stream = stream.rechunk(len);
-        }
-        let first = stream.next().await?.unwrap_or_default();
-        let Some(second) = stream.next().await? else {
-            return self.put(first).await;
-        };
-        let mut resume_file = resume_file;
-        let (upload_id, existing) = self.resume_or_initiate(resume_file.as_mut()).await?;
-        let sent = self
-            .upload_parts(&upload_id, &existing, vec![second, first], stream)
-            .await;
-        let result = match sent {
-            Ok(parts) => self.complete(&upload_id, &parts).await,
-            Err(error) => Err(error),
-        };
-        match (&result, resume_file) {
-            (Ok(_), Some(resume_file)) => resume_file.remove(),
-            (Err(_), None) => self.abort(&upload_id).await,
-            _ => {}
-        }
-        result
+    /// Uploads `stream`. Each part is held in memory until it is stored, to allow retries.
+    pub(crate) async fn run(self, stream: ChunkStream) -> Result<Stored, Error> {
+        self.send(stream.into_parts(self.parts.len), None, None)
+            .await
     }
 
-    /// Uploads `stream` with one PutObject, buffering all of it in memory to allow retries.
-    pub(crate) async fn run_single_put(self, mut stream: ChunkStream) -> Result<Stored, Error> {
-        let mut body = Vec::new();
-        while let Some(chunk) = stream.next().await? {
-            body.extend_from_slice(&chunk);
+    /// Uploads `file`, unless it changes other than by growing.
+    pub(crate) async fn run_file(
+        self,
+        file: Arc<SourceFile>,
+        resume_file: Option<ResumeFile>,
+    ) -> Result<Stored, Error> {
+        let part_len = self.parts.len.unwrap_or(part_len_for(file.len));
+        let source = Arc::clone(&file);
+        let parts = split_range(0..file.len, part_len)
+            .map(move |range| Ok(Part::File(Arc::clone(&source), range)));
+        let sent = self.send(stream::iter(parts).boxed(), Some(&file), resume_file);
+        sent.await.map_err(|error| {
+            let is_mismatch = matches!(error, Error::Client(ClientError::ChecksumMismatch(_)))
+                || error.code() == "XAmzContentSHA256Mismatch";
+            match error {
+                Error::Client(ClientError::Source(error)) => Error::file(&file.path)(error),
+                _ if is_mismatch && file.may_have_changed() => {
+                    Error::file(&file.path)(changed_error())
+                }
+                error => error,
+            }
+        })
+    }
+
+    /// Uploads `parts`, as a multipart upload if there is more than one. `file` is their source.
+    ///
+    /// A failed upload is left open if `resume_file` lets the next attempt resume it, and is
+    /// aborted otherwise.
+    async fn send(
+        &self,
+        mut parts: BoxStream<'static, Result<Part, Error>>,
+        file: Option<&Arc<SourceFile>>,
+        mut resume_file: Option<ResumeFile>,
+    ) -> Result<Stored, Error> {
+        let Some(first) = parts.try_next().await? else {
+            return self.put_empty().await;
+        };
+        let Some(second) = parts.try_next().await? else {
+            return self.put(first).await;
+        };
+        let parts = stream::iter([Ok(first), Ok(second)]).chain(parts).boxed();
+        let (upload_id, existing) = self.resume_or_initiate(resume_file.as_mut()).await?;
+        let upload = async {
+            let parts = self.upload_parts(&upload_id, &existing, parts).await?;
+            if let Some(file) = file.cloned() {
+                let sent = parts.iter().filter_map(|it| Some((it.checksum?, it.len)));
+                let sent: Vec<_> = sent.collect();
+                let check = spawn_blocking(move || file.check_unchanged(&sent));
+                check.await?.map_err(ClientError::Source)?;
+            }
+            self.complete(&upload_id, &parts).await
+        };
+        let result = upload.await;
+        if result.is_err() {
+            if resume_file.is_some() && file.is_some_and(|file| !file.may_have_changed()) {
+                return result;
+            }
+            self.abort(&upload_id).await;
         }
-        self.put(body.into()).await
+        if let Some(resume_file) = resume_file {
+            resume_file.remove();
+        }
+        result
     }
 
     /// Aborts a failed upload. Errors are ignored: the caller reports the original failure, and
@@ -105,9 +137,21 @@ impl Upload {
         let _ = self.key().abort_upload(upload_id).await;
     }
 
-    pub(crate) async fn put(&self, bytes: Bytes) -> Result<Stored, Error> {
-        let checksum = compute_checksum(self.algorithm, &bytes);
-        let payload = Payload::Buffered(bytes, checksum, self.progress.clone());
+    async fn digest(&self, part: Part) -> Result<DigestedBody, Error> {
+        // Besides the checksum, the SHA-256 only protects against tampering, as TLS does.
+        let is_signed = !self.client.is_secure();
+        let algorithm = self.algorithm;
+        let progress = self.progress.clone();
+        let body = spawn_blocking(move || part.into_body(algorithm, is_signed, progress));
+        Ok(body.await?.map_err(ClientError::Source)?)
+    }
+
+    pub(crate) async fn put_empty(&self) -> Result<Stored, Error> {
+        self.put(Part::Memory(Vec::new())).await
+    }
+
+    async fn put(&self, part: Part) -> Result<Stored, Error> {
+        let payload = Payload::Digested(self.digest(part).await?);
         let mut headers = self.headers.clone();
         headers.extend(self.conditions.clone());
         Ok(self.key().put_object(None, &headers, payload).await?)
@@ -153,13 +197,11 @@ impl Upload {
         Ok(created.await?)
     }
 
-    /// Uploads all chunks as parts. `buffered` holds the chunks already read, in reverse order.
     async fn upload_parts(
         &self,
         upload_id: &str,
         existing: &BTreeMap<u32, UploadedPart>,
-        mut buffered: Vec<Bytes>,
-        mut stream: ChunkStream,
+        mut stream: BoxStream<'static, Result<Part, Error>>,
     ) -> Result<Vec<UploadedPart>, Error> {
         // Dropping the set stops the other parts when one fails.
         let mut in_flight: JoinSet<Result<(u32, UploadedPart), Error>> = JoinSet::new();
@@ -170,12 +212,10 @@ impl Upload {
             .map_or(DEFAULT_PART_CONCURRENCY, NonZeroUsize::get);
         let mut bytes = 0;
         for number in 1.. {
-            let chunk = match buffered.pop() {
-                Some(chunk) => Some(chunk),
-                None => stream.next().await?,
+            let Some(part) = stream.try_next().await? else {
+                break;
             };
-            let Some(chunk) = chunk else { break };
-            bytes += chunk.len() as u64;
+            bytes += part.len();
             self.parts.check_part_count(bytes, &self.target)?;
             if in_flight.len() == concurrency
                 && let Some(part) = in_flight.join_next().await
@@ -186,7 +226,7 @@ impl Upload {
             let upload_id = upload_id.to_owned();
             let existing = existing.get(&number).cloned();
             in_flight.spawn(async move {
-                let part = upload.upload_part(&upload_id, number, chunk, existing);
+                let part = upload.upload_part(&upload_id, number, part, existing);
                 Ok((number, part.await?))
             });
         }
@@ -200,11 +240,11 @@ impl Upload {
         &self,
         upload_id: &str,
         number: u32,
-        bytes: Bytes,
+        part: Part,
         existing: Option<UploadedPart>,
     ) -> Result<UploadedPart, Error> {
-        let checksum = compute_checksum(self.algorithm, &bytes);
-        let len = bytes.len() as u64;
+        let body = self.digest(part).await?;
+        let DigestedBody { checksum, len, .. } = body;
         if let Some(existing) =
             existing.filter(|existing| existing.checksum == Some(checksum) && existing.len == len)
         {
@@ -213,7 +253,7 @@ impl Upload {
             }
             return Ok(existing);
         }
-        let payload = Payload::Buffered(bytes, checksum, self.progress.clone());
+        let payload = Payload::Digested(body);
         Ok(self.key().upload_part(upload_id, number, payload).await?)
     }
 

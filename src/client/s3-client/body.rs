@@ -82,7 +82,7 @@ pub(crate) struct RequestBody {
     delay: Option<BoxFuture<'static, ()>>,
     /// Must succeed before the last frame.
     pub(crate) confirmation: Option<Confirmation>,
-    progress: Option<ProgressBar>,
+    pub(crate) progress: Option<ProgressBar>,
     activity: Arc<Activity>,
 }
 

@@ -30,6 +30,7 @@ use crate::body::{ByteStream, RequestBody, response_stream};
 use crate::error::{ApiError, Error};
 use crate::handler::Handler;
 use crate::json_lines::JsonLines;
+use crate::object::DigestedBody;
 use crate::request::{ApiRequest, ApiResponse, MAX_XML_LEN};
 use crate::resolver::{HostOverride, Resolver};
 use crate::responder::Responder;
@@ -307,8 +308,20 @@ impl S3Client {
     /// Sends a request, retrying transient failures with exponential backoff and switching region
     /// at most once. An error response becomes [`Error::Api`].
     pub async fn send(&self, request: &ApiRequest) -> Result<ApiResponse, Error> {
-        let (response, _) = self.send_with_retries(request, Read::Buffered).await?;
+        let (response, _) = self
+            .send_with_retries(request, None, Read::Buffered)
+            .await?;
         Ok(response)
+    }
+
+    /// Like [`Self::send`], with `body` in place of the body of `request`.
+    pub(crate) async fn send_digested(
+        &self,
+        request: &ApiRequest,
+        body: &DigestedBody,
+    ) -> Result<ApiResponse, Error> {
+        let reply = self.send_with_retries(request, Some(body), Read::Buffered);
+        Ok(reply.await?.0)
     }
 
     /// Sends a GET request and streams the response body. Retries until the headers arrive.
@@ -317,7 +330,9 @@ impl S3Client {
     ///
     /// As for [`Self::send`]. The stream fails if the body is cut short or stalls.
     pub async fn open(&self, request: &ApiRequest) -> Result<Download, Error> {
-        let (response, body) = self.send_with_retries(request, Read::Streamed).await?;
+        let (response, body) = self
+            .send_with_retries(request, None, Read::Streamed)
+            .await?;
         Ok(Download {
             headers: response.headers,
             body: body.unwrap_or_else(|| stream::empty().boxed()),
@@ -387,19 +402,25 @@ impl S3Client {
         Error::Unreachable { url, reason }
     }
 
-    async fn send_with_retries(&self, request: &ApiRequest, read: Read) -> Result<Reply, Error> {
+    async fn send_with_retries(
+        &self,
+        request: &ApiRequest,
+        digested: Option<&DigestedBody>,
+        read: Read,
+    ) -> Result<Reply, Error> {
         let mut attempts = 1;
         let mut backoff = BACKOFF;
         let mut redirected = false;
         loop {
             let region = self.region(&request.bucket);
-            let failure = match self.round_trip(request, &region, read).await {
+            let failure = match self.round_trip(request, digested, &region, read).await {
                 Ok((response, body)) => {
                     match response.to_error(&request.method, &self.resource_name(request)) {
                         None => return Ok((response, body)),
                         Some(api_error) => api_error,
                     }
                 }
+                Err((error @ Error::Source(_), _)) if digested.is_some() => return Err(error),
                 Err(error) => {
                     // A failure to connect is unlikely to clear up soon, and POST is not
                     // idempotent.
@@ -429,7 +450,7 @@ impl S3Client {
     /// Sends a request without retries, for health checks.
     pub async fn send_once(&self, request: &ApiRequest) -> Result<ApiResponse, Error> {
         let (response, _) = self
-            .round_trip(request, &self.region(""), Read::Buffered)
+            .round_trip(request, None, &self.region(""), Read::Buffered)
             .await
             .map_err(|(error, _)| error)?;
         match response.to_error(&request.method, &self.resource_name(request)) {
@@ -441,7 +462,7 @@ impl S3Client {
     /// Returns the `Location` header of the response to `request`, if there is one.
     pub async fn find_redirect(&self, request: &ApiRequest) -> Option<String> {
         let (response, _) = self
-            .round_trip(request, &self.region(""), Read::Buffered)
+            .round_trip(request, None, &self.region(""), Read::Buffered)
             .await
             .ok()?;
         Some(response.header("location").to_owned()).filter(|url| !url.is_empty())
@@ -480,6 +501,7 @@ impl S3Client {
                 let (response, _) = self
                     .round_trip(
                         &ApiRequest::service(Method::GET, ""),
+                        None,
                         region,
                         Read::Buffered,
                     )
@@ -497,6 +519,7 @@ impl S3Client {
     async fn round_trip(
         &self,
         request: &ApiRequest,
+        digested: Option<&DigestedBody>,
         region: &str,
         read: Read,
     ) -> Result<Reply, (Error, bool)> {
@@ -504,7 +527,16 @@ impl S3Client {
             .progress
             .as_ref()
             .map(indicatif::ProgressBar::position);
-        let body = self.body_of(request);
+        let body = match digested {
+            Some(DigestedBody { open, len, .. }) => {
+                let limiter = self.transport.upload_limit.clone();
+                let mut body = RequestBody::streamed(*len, open(), limiter);
+                body.progress = request.progress.clone();
+                body
+            }
+            None => self.body_of(request),
+        };
+        let len = body.size_hint().lower();
         let result = self.exchange(request, region, body, read).await;
         let failed = result
             .as_ref()
@@ -514,12 +546,7 @@ impl S3Client {
         {
             // Roll back the progress, since a retry sends the body again. Concurrent requests make
             // this approximate, which is acceptable for a progress bar.
-            progress.dec(
-                progress
-                    .position()
-                    .saturating_sub(start_position)
-                    .min(request.body.len() as u64),
-            );
+            progress.dec(progress.position().saturating_sub(start_position).min(len));
         }
         result
     }

@@ -43,7 +43,7 @@ pub use json_lines::JsonLines;
 pub use list_page::{ListKind, ListPage, ListQuery, PageEntry};
 pub use listing::{ListedVersion, VersionLister};
 pub use multipart::UploadedPart;
-pub use object::{Payload, Stored};
+pub use object::{DigestedBody, Payload, Stored};
 pub use peer::{DefaultEncryption, ServerKind};
 pub use request::{ApiRequest, ApiResponse, child_text};
 pub use resolver::{HostOverride, is_loopback, parse_override};

@@ -3,11 +3,11 @@
 use std::ops::Range;
 
 use auth::PayloadHash;
-use bytes::Bytes;
 use http::{HeaderMap, Method};
 use indicatif::ProgressBar;
 use s3_types::{Checksum, Element};
 
+use crate::body::ByteStream;
 use crate::error::Error;
 use crate::request::{ApiRequest, ApiResponse, child_text};
 use crate::version::{RemoteKey, set_header};
@@ -22,10 +22,24 @@ pub struct Stored {
     pub version_id: Option<String>,
 }
 
+/// Data whose digests were computed in advance.
+pub struct DigestedBody {
+    /// Streams the data. It is called once per attempt, and an error of the stream is final.
+    pub open: Box<dyn Fn() -> ByteStream + Send + Sync>,
+    /// The size in bytes.
+    pub len: u64,
+    /// The checksum for the server to verify.
+    pub checksum: Checksum,
+    /// The SHA-256, if the signature is to cover the data.
+    pub sha256: Option<[u8; 32]>,
+    /// Tracks the upload.
+    pub progress: Option<ProgressBar>,
+}
+
 /// The data of an object or part, with a checksum for the server to verify.
 pub enum Payload<'a, 'r> {
-    /// Data in memory, and the progress bar that tracks its upload.
-    Buffered(Bytes, Checksum, Option<ProgressBar>),
+    /// Local data, which is retried like any other request.
+    Digested(DigestedBody),
     /// A range that is read again for each attempt.
     Streamed(&'a ReadRange<'r>, Range<u64>, Option<Checksum>),
 }
@@ -33,14 +47,14 @@ pub enum Payload<'a, 'r> {
 impl Payload<'_, '_> {
     pub(crate) fn len(&self) -> u64 {
         match self {
-            Self::Buffered(bytes, ..) => bytes.len() as u64,
+            Self::Digested(body) => body.len,
             Self::Streamed(_, range, _) => range.end - range.start,
         }
     }
 
     pub(crate) fn checksum(&self) -> Option<Checksum> {
         match self {
-            Self::Buffered(_, checksum, _) => Some(*checksum),
+            Self::Digested(body) => Some(body.checksum),
             Self::Streamed(.., checksum) => *checksum,
         }
     }
@@ -85,11 +99,11 @@ impl RemoteKey<'_> {
         }
         let len = payload.len();
         let response = match payload {
-            Payload::Buffered(bytes, _, progress) => {
-                // Besides the checksum, the SHA-256 only protects against tampering, as TLS does.
-                request.payload_hash = self.client.is_secure().then_some(PayloadHash::Unsigned);
-                request.progress = progress;
-                self.client.send(&request.body(bytes)).await
+            Payload::Digested(body) => {
+                let hash = body.sha256.map(PayloadHash::Sha256);
+                request.payload_hash = hash.or(Some(PayloadHash::Unsigned));
+                request.progress = body.progress.clone();
+                self.client.send_digested(&request, &body).await
             }
             Payload::Streamed(read, range, _) => {
                 let request = &request;

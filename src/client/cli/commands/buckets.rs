@@ -2,7 +2,6 @@
 
 use std::fs;
 
-use bytes::Bytes;
 use clap::Args;
 use http::{HeaderMap, HeaderValue, Method};
 use s3_client::ApiRequest;
@@ -77,7 +76,7 @@ impl MbArgs {
         };
         let folder = CopyOptions::default().new_upload(session, &folder, HeaderMap::new())?;
         if !target.key.is_empty() {
-            match folder.put(Bytes::new()).await {
+            match folder.put_empty().await {
                 Err(error) if error.code() == "NoSuchBucket" => {}
                 result => return result.map(|_| region),
             }
@@ -101,7 +100,7 @@ impl MbArgs {
                 .await?;
         }
         if !target.key.is_empty() {
-            folder.put(Bytes::new()).await?;
+            folder.put_empty().await?;
         }
         Ok(region)
     }

@@ -85,7 +85,8 @@ pub(crate) struct MultipartArgs {
     /// Multipart upload part size, from 5MiB to 5GiB. An upload can have at most 10000 parts.
     #[arg(short = 's', long, value_name = "SIZE", value_parser = parse_part_size)]
     part_size: Option<u64>,
-    /// Number of parts uploaded concurrently, each held in memory (default: 4).
+    /// Number of parts uploaded concurrently (default: 4). Parts that do not come from a file are held
+    /// in memory.
     #[arg(short = 'P', long, visible_alias = "parallel", value_name = "PARTS")]
     concurrent: Option<NonZeroUsize>,
 }
@@ -114,7 +115,8 @@ pub(crate) struct TransferArgs {
     /// storage class and changes of tags. Bucket settings are not copied.
     #[arg(short = 'a', long)]
     pub(super) preserve: bool,
-    /// Upload each object in a single request. The whole object, up to 5GiB, is held in memory.
+    /// Upload each object in a single request. A file is read twice. An object from another alias is
+    /// held in memory, and can have up to 5GiB.
     #[arg(long)]
     disable_multipart: bool,
     /// Number of concurrent copies (default: 16).

@@ -16,12 +16,12 @@ use serde_json::{Map, Value, json};
 use crate::chunk_stream::{ChunkStream, RemoteObject};
 use crate::commands::cp::{MultipartArgs, NewObjectArgs};
 use crate::commands::{RewindArgs, VersionArgs, anonymous, version};
+use crate::download::Download;
 use crate::error::Error;
-use crate::file_attrs::FileAttrs;
 use crate::list::{Depth, ListEntry, ListMode};
 use crate::location::{Location, RemotePath, base_name};
 use crate::output::{format_size, format_time};
-use crate::save::{Commit, save_to_file};
+use crate::save::Destination;
 use crate::session::{Resource, Session};
 use crate::sse::SseReadArgs;
 use crate::tags;
@@ -38,7 +38,7 @@ pub(crate) struct CatArgs {
     /// Read a file inside a ZIP object, such as ALIAS/BUCKET/archive.zip/FILE.
     #[arg(long, conflicts_with_all = ["part_number", "rewind"])]
     pub(super) zip: bool,
-    /// Print only this part of a multipart object. The whole part is held in memory.
+    /// Print only this part of a multipart object.
     #[arg(long, value_name = "NUMBER", conflicts_with_all = ["offset", "tail"])]
     part_number: Option<u32>,
     /// Read this object version.
@@ -57,7 +57,11 @@ impl CatArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
         // Stop at the first error, as `mc` does, so that the output has no gap.
         for path in &self.paths {
-            if let Some(number) = self.part_number {
+            let start = |len: u64| {
+                self.tail
+                    .map_or(self.offset, |tail| len.saturating_sub(tail))
+            };
+            let mut stream = if let Some(number) = self.part_number {
                 let location = session.parse_location(path);
                 let version = self.version_id.as_deref();
                 let Resource::Object(object) = session
@@ -68,15 +72,10 @@ impl CatArgs {
                         "`{path}` is not an object, so --part-number does not apply"
                     )));
                 };
-                stdout().write_all(&object.fetch_part(number).await?)?;
-                continue;
-            }
-            let start = |len: u64| {
-                self.tail
-                    .map_or(self.offset, |tail| len.saturating_sub(tail))
+                Download::start_part(object, number).await?.into_stream()
+            } else {
+                open_stream(session, path, self.version_id.as_deref(), self.when, start).await?
             };
-            let mut stream =
-                open_stream(session, path, self.version_id.as_deref(), self.when, start).await?;
             while let Some(bytes) = stream.next().await? {
                 stdout().write_all(&bytes)?;
             }
@@ -171,9 +170,7 @@ impl PipeArgs {
         let progress = ProgressBar::hidden();
         let input = ChunkStream::from_stdin().with_progress(progress.clone());
         match session.parse_target(&self.path, false)? {
-            Location::Local(path) => {
-                save_to_file(input, &path, &FileAttrs::default(), Commit::Replace).await?
-            }
+            Location::Local(path) => Destination::new(&path).save_stream(input).await?,
             Location::Remote(_) => self.upload(session, input).await?,
         }
         let len = progress.position();
@@ -196,7 +193,7 @@ impl PipeArgs {
             .copy_options()?
             .new_upload(session, &to, HeaderMap::new())?;
         upload.parts = self.multipart.part_options();
-        upload.run(input, None).await.map(drop)
+        upload.run(input).await.map(drop)
     }
 }
 

@@ -13,14 +13,15 @@ use http::HeaderMap;
 use indicatif::ProgressBar;
 use serde_json::json;
 
-use crate::chunk_stream::{ChunkStream, MIN_CHUNK_LEN, RemoteObject};
+use crate::buffers::BLOCK_LEN;
+use crate::chunk_stream::{ChunkStream, DEFAULT_PART_LEN, PartSize, RemoteObject};
 use crate::commands::find::parse_size;
 use crate::copy::CopyOptions;
+use crate::download::Download;
 use crate::error::Error;
-use crate::file_attrs::FileAttrs;
 use crate::location::Location;
 use crate::output::format_size;
-use crate::save::{Commit, save_to_file};
+use crate::save::Destination;
 use crate::session::{Resource, Session};
 use crate::upload::PartOptions;
 
@@ -70,9 +71,7 @@ impl OdArgs {
         let progress = ProgressBar::hidden();
         let stream = transfer.stream.with_progress(progress.clone());
         match &target {
-            Location::Local(path) => {
-                save_to_file(stream, path, &FileAttrs::default(), Commit::Replace).await?
-            }
+            Location::Local(path) => Destination::new(path).save_stream(stream).await?,
             Location::Remote(remote) => {
                 let mut upload =
                     CopyOptions::default().new_upload(session, remote, HeaderMap::new())?;
@@ -80,7 +79,7 @@ impl OdArgs {
                     len: Some(transfer.part_len).filter(|len| *len > 0),
                     concurrency: Some(NonZeroUsize::MIN),
                 };
-                upload.run(stream, None).await?;
+                upload.run(stream).await?;
             }
         }
         let len = progress.position();
@@ -140,7 +139,7 @@ impl<'a> Operands<'a> {
     fn read_file(&self, path: &Path, file_len: u64) -> Result<Transfer, Error> {
         let part_len = match (self.part_len, self.parts) {
             // Parts are held in memory, so a large file is not sent as one.
-            (0, 0) => file_len.clamp(1, MIN_CHUNK_LEN),
+            (0, 0) => file_len.clamp(1, DEFAULT_PART_LEN),
             (0, parts) => file_len.div_ceil(parts).max(1),
             (len, _) => len,
         };
@@ -164,21 +163,9 @@ impl<'a> Operands<'a> {
             }
             Ok(file)
         };
-        let mut file = open().map_err(Error::file(path))?.take(len);
-        let name = path.to_owned();
-        let chunks = std::iter::from_fn(move || {
-            let mut bytes = Vec::new();
-            match file.by_ref().take(MIN_CHUNK_LEN).read_to_end(&mut bytes) {
-                Ok(0) => None,
-                Ok(_) => Some(Ok(Bytes::from(bytes))),
-                Err(error) => Some(Err(Error::file(&name)(error))),
-            }
-        });
+        let file = open().map_err(Error::file(path))?.take(len);
         Ok(Transfer {
-            stream: ChunkStream::from_chunks(
-                path.display().to_string(),
-                stream::iter(chunks).boxed(),
-            ),
+            stream: ChunkStream::from_reader(path, file, BLOCK_LEN),
             part_len,
             parts: len.div_ceil(part_len).max(1),
         })
@@ -201,9 +188,13 @@ impl<'a> Operands<'a> {
             let len = object.entry.size;
             let is_upload = matches!(target, Location::Remote(_));
             return Ok(Transfer {
-                part_len: if is_upload { len.min(MIN_CHUNK_LEN) } else { 0 },
+                part_len: if is_upload {
+                    len.min(DEFAULT_PART_LEN)
+                } else {
+                    0
+                },
                 parts: if is_upload {
-                    len.div_ceil(MIN_CHUNK_LEN).max(1)
+                    len.div_ceil(DEFAULT_PART_LEN).max(1)
                 } else {
                     0
                 },
@@ -214,13 +205,17 @@ impl<'a> Operands<'a> {
         let chunks = stream::iter(self.skip + 1..=self.parts).then(move |number| {
             let object = object.clone();
             async move {
-                object
-                    .fetch_part(number.try_into().unwrap_or(u32::MAX))
-                    .await
+                let number = number.try_into().unwrap_or(u32::MAX);
+                let mut part = Download::start_part(object, number).await?.into_stream();
+                let mut bytes = Vec::new();
+                while let Some(chunk) = part.next().await? {
+                    bytes.extend_from_slice(&chunk);
+                }
+                Ok(Bytes::from(bytes))
             }
         });
         Ok(Transfer {
-            stream: ChunkStream::from_chunks(name, chunks.boxed()),
+            stream: ChunkStream::new(name, chunks.boxed(), PartSize::Chunk, None),
             part_len: 0,
             parts: self.parts,
         })
