@@ -24,6 +24,7 @@ from bench import (
     layout,
     lifecycle,
     migrate,
+    peers,
     restore,
     scale,
     state,
@@ -36,6 +37,7 @@ SUITES = {
     suite.__name__.removeprefix("bench."): suite
     for suite in (
         compare,
+        peers,
         disks,
         layout,
         lifecycle,
@@ -77,7 +79,9 @@ def parse_arguments(arguments):
         command.add_argument("--dir", type=absolute_path, default=TARGET, help="a directory on the disk to measure")
         command.add_argument("--load", type=absolute_path, default=BINARY.with_name("load"), help="the load program")
         suite.add_arguments(command)
-    command = add_command("publish", "Copies the last report of a suite into docs/bench.md.")
+    command = add_command(
+        "publish", "Copies the last report of a suite into docs/bench.md or cluster-tests/bench/reports."
+    )
     command.add_argument("suites", nargs="+", choices=SUITES)
     if not arguments or (arguments[0].startswith("-") and arguments[0] not in ("-h", "--help")):
         arguments = ["compare", *arguments]

@@ -1,7 +1,7 @@
 """Starts Sarsen or MinIO on loopback, sends load to it and observes its processes."""
 
+import argparse
 import base64
-import contextlib
 import hashlib
 import http.client
 import json
@@ -16,7 +16,7 @@ import subprocess
 import time
 
 from bench.report import BenchError, progress
-from harness import BINARY, KIB, MIB, PASSWORD, USER, free_ports, sign
+from harness import BINARY, KIB, MIB, PASSWORD, ROOT, USER, free_port, free_ports, sign
 from harness.processes import cpu_seconds
 
 BUCKET = "bench"
@@ -24,6 +24,16 @@ START_SECONDS = 120
 # Servers that together use less than this share of a core count as idle.
 IDLE_CORES = 0.3
 FILL_CLIENTS, FILL_BATCH = 64, 50_000
+
+
+def find_program(name, package):
+    """Returns the path of a program, which is installed from conda-forge unless it is in PATH."""
+    script = f". scripts/lib.sh; require_conda {name} {package} >&2; command -v {name}"
+    return pathlib.Path(subprocess.check_output(["bash", "-c", script], cwd=ROOT, text=True).strip())
+
+
+def content_md5(body):
+    return base64.b64encode(hashlib.md5(body).digest()).decode()
 
 
 def run_load(program, *arguments):
@@ -78,20 +88,26 @@ class Client:
     """A persistent connection to one node."""
 
     def __init__(self, deployment, port, timeout=60):
-        self.host, self.secret = f"{deployment.host}:{port}", deployment.secret
+        self.host, self.access, self.secret = f"{deployment.host}:{port}", deployment.access, deployment.secret
         if deployment.ca:
             context = ssl.create_default_context(cafile=deployment.ca)
             self.connection = http.client.HTTPSConnection(self.host, timeout=timeout, context=context)
         else:
             self.connection = http.client.HTTPConnection(self.host, timeout=timeout)
 
-    def send(self, path, query="", body=b"", status=200, method="PUT"):
+    def __enter__(self):
+        return self
+
+    def __exit__(self, *_):
+        self.connection.close()
+
+    def send(self, path, query="", body=b"", status=200, method="PUT", headers=None):
         """Sends a signed request, requires `status` and returns the latency in milliseconds.
 
         The response is left in `self.response` and `self.headers`.
         """
-        checksum = {"content-md5": base64.b64encode(hashlib.md5(body).digest()).decode()} if body else {}
-        headers = sign(method, self.host, path, query, checksum, body, self.secret)
+        headers = (headers or {}) | ({"content-md5": content_md5(body)} if body else {})
+        headers = sign(method, self.host, path, query, headers, body, self.secret, self.access)
         started = time.monotonic()
         self.connection.request(method, f"{path}?{query}".rstrip("?"), body, headers)
         response = self.connection.getresponse()
@@ -104,9 +120,13 @@ class Client:
 class Deployment:
     """The Sarsen processes of one store. Entering starts them and creates the bucket `bench`."""
 
+    # The features of `bench.row.Row` that this server does not have.
+    lacks: frozenset[str] = frozenset()
+    version_argument = "--version"
+
     def __init__(self, options, name, nodes=1, drives=4, *, binary=BINARY, tls=False, variables=None):
         self.name, self.binary, self.load_program = name, binary, options.load
-        self.home = options.dir / name.lower()
+        self.home, self.access = options.dir / name.lower(), USER
         self.host, self.secret, self.ports = "127.0.0.1", PASSWORD, free_ports(nodes)
         # Interleaved, so that every erasure set spans all nodes.
         self.drives = [(port, self.home / f"n{port}/d{drive}") for drive in range(drives) for port in self.ports]
@@ -116,12 +136,10 @@ class Deployment:
 
     def __enter__(self):
         try:
-            for _, drive in self.drives:
-                drive.mkdir(parents=True, exist_ok=True)
-            if self.ca:
-                self.create_certificates()
+            self.prepare()
             for port in self.ports:
                 self.start(port)
+            self.initialize()
             self.wait_until(self.is_ready, "start")
             self.wait_until(lambda: self.request("PUT", f"/{BUCKET}"), "create a bucket")
         except BaseException:
@@ -134,6 +152,22 @@ class Deployment:
             self.kill(port)
         shutil.rmtree(self.home, ignore_errors=True)
 
+    def create_twin(self):
+        """Returns an empty deployment with the same configuration."""
+        options = argparse.Namespace(load=self.load_program, dir=self.home / "twin")
+        shape = len(self.ports), len(self.drives) // len(self.ports)
+        return type(self)(options, self.name, *shape, binary=self.binary, tls=bool(self.ca), variables=self.variables)
+
+    def prepare(self) -> None:
+        """Creates what the first start needs."""
+        for _, drive in self.drives:
+            drive.mkdir(parents=True, exist_ok=True)
+        if self.ca:
+            self.create_certificates()
+
+    def initialize(self):
+        """Configures the running nodes after their first start, if they cannot serve S3 without that."""
+
     def create_certificates(self):
         for arguments in (["ca", "ca"], ["node", "--ca", "ca", "certs", self.host]):
             command = [BINARY, "certs", *arguments]
@@ -144,25 +178,30 @@ class Deployment:
     def environment(self):
         return {"SARSEN_ROOT_USER": USER, "SARSEN_ROOT_PASSWORD": PASSWORD, "SARSEN_PROMETHEUS_AUTH_TYPE": "public"}
 
-    def start(self, port):
+    def command(self, port):
         scheme = "https" if self.ca else "http"
         drives = [f"{scheme}://{self.host}:{own}{path}" if len(self.ports) > 1 else path for own, path in self.drives]
         tls = ["--certs-dir", self.home / "certs"] if self.ca else []
-        command = [self.binary, "server", "--address", f"{self.host}:{port}", *tls, *drives]
+        return [self.binary, "server", "--address", f"{self.host}:{port}", *tls, *drives]
+
+    def start(self, port):
+        command = self.command(port)
         inherited = {name: value for name, value in os.environ.items() if not name.startswith(("SARSEN_", "MINIO_"))}
         variables = {**inherited, "HOME": str(self.home), **self.environment(), **self.variables}
         with open(self.home / f"{port}.log", "ab") as log:
             self.processes[port] = subprocess.Popen(command, env=variables, cwd=self.home, stdout=log, stderr=log)
 
-    def kill(self, port):
+    def kill(self, port: int) -> None:
         process = self.processes.pop(port)
         process.kill()
         process.wait()
 
-    def stop(self, port):
-        self.processes[port].terminate()
-        self.processes[port].wait()
-        del self.processes[port]
+    def stop(self, *ports):
+        for port in ports:
+            self.processes[port].terminate()
+        for port in ports:
+            self.processes[port].wait()
+            del self.processes[port]
 
     def restart(self, port):
         """Stops a node gracefully. Returns the seconds from its next start until it is ready."""
@@ -199,16 +238,15 @@ class Deployment:
 
     def get_anonymously(self, path, port):
         """Returns the body, or None unless the status is 200."""
-        with contextlib.closing(Client(self, port).connection) as connection:
-            connection.request("GET", path)
-            response = connection.getresponse()
+        with Client(self, port) as client:
+            client.connection.request("GET", path)
+            response = client.connection.getresponse()
             return response.read().decode() if response.status == 200 else None
 
-    def request(self, method, path, query="", body=b"", status=200, port=None):
+    def request(self, method, path, query="", body=b"", status=200, port=None, headers=None):
         """Sends one signed request. Returns the client, which holds the response."""
-        client = Client(self, port or self.ports[0])
-        with contextlib.closing(client.connection):
-            client.send(path, query, body, status, method)
+        with Client(self, port or self.ports[0]) as client:
+            client.send(path, query, body, status, method, headers)
         return client
 
     def metric(self, name, page="cluster"):
@@ -244,10 +282,15 @@ class Deployment:
         """Frees the space of deleted objects, if the server would keep it for minutes."""
 
     def load(self, *command, **flags):
-        """Runs the load program against all running nodes. Keywords become its flags."""
+        """Runs the load program against all running nodes. Keywords become its flags; a list repeats one."""
         addresses = ",".join(f"{self.host}:{port}" for port in self.processes)
-        flags = {"address": addresses, "access": USER, "secret": self.secret, "tls": self.ca, **flags}
-        words = [f"--{name.replace('_', '-')}={value}" for name, value in flags.items() if value is not None]
+        flags = {"address": addresses, "access": self.access, "secret": self.secret, "tls": self.ca, **flags}
+        words = [
+            f"--{name.replace('_', '-')}" + ("" if value is True else f"={value}")
+            for name, values in flags.items()
+            for value in (values if isinstance(values, list) else [values])
+            if value is not None and value is not False
+        ]
         return run_load(self.load_program, *command, *words)
 
     def measure(self, op, **flags):
@@ -276,10 +319,13 @@ class Deployment:
 class MinioDeployment(Deployment):
     """The same for MinIO, which takes the same arguments."""
 
-    def __enter__(self):
+    def prepare(self):
         if len(self.ports) > 1 and (os.path.exists("/.dockerenv") or "KUBERNETES_SERVICE_HOST" in os.environ):
             # In a container, MinIO rejects loopback addresses for peers. Other hosts may reach this one.
             self.host, self.secret = own_address(), secrets.token_hex(16)
+        super().prepare()
+
+    def __enter__(self):
         super().__enter__()
         try:
             for port in self.ports:
@@ -294,9 +340,15 @@ class MinioDeployment(Deployment):
             "MINIO_ROOT_USER": USER,
             "MINIO_ROOT_PASSWORD": self.secret,
             "MINIO_UPDATE": "off",
+            "MINIO_PROMETHEUS_AUTH_TYPE": "public",
             # Permits drives on the root file system.
             "MINIO_ROOTDRIVE_THRESHOLD_SIZE": "1MiB",
         }
+
+    def command(self, port):
+        # By default, the console listens on all interfaces.
+        binary, server, *arguments = super().command(port)
+        return [binary, server, "--console-address", f"127.0.0.1:{free_port()}", *arguments]
 
     def writes_to_all_drives(self, port):
         """A node is ready once it reaches a quorum, but objects written then would lack shards."""

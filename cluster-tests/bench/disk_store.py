@@ -7,9 +7,10 @@ import os
 import pathlib
 import time
 
-from bench.compare import MINIO, configure
+from bench.compare import configure
 from bench.deployment import BUCKET, Deployment, MinioDeployment
 from bench.report import BenchError
+from bench.row import MINIO
 from harness.hard_disk import HardDisks
 
 PREFIX = "data/"

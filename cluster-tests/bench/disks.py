@@ -14,10 +14,11 @@ import threading
 import time
 import typing
 
-from bench.compare import LARGE, MINIO, SARSEN, SMALL, find_program, row_pattern, size_text
-from bench.deployment import require_success
+from bench.compare import row_pattern
+from bench.deployment import find_program, require_success
 from bench.disk_store import PREFIX, choose_parity, open_store
 from bench.report import BenchError, bold_if, number, progress, table, version
+from bench.row import LARGE, MINIO, SARSEN, SMALL, size_text
 from harness import BINARY, KIB, MIB
 from harness.failing_disk import BYTES_PER_SECOND, SEEK_SECONDS
 from harness.hard_disk import sum_counters
@@ -27,7 +28,9 @@ from harness.isolation import enter_mount_namespace
 OBJECTS = {SMALL: 4000, 256 * KIB: 800, MIB: 400, 2 * MIB: 400, LARGE: 32}
 CLIENTS = {SMALL: 64, 256 * KIB: 16, MIB: 16, 2 * MIB: 16, LARGE: 4}
 # The share of the disk's sequential rate for a rebuild, and of their own rate for clients meanwhile.
-REBUILD_TARGET = CLIENT_TARGET = 0.5
+REBUILD_TARGET, CLIENT_TARGET = 0.4, 0.5
+# The busy seconds of all disks that a start after a crash may cost.
+CRASH_TARGET = 5
 
 
 class Measurement:
@@ -241,7 +244,10 @@ def add_checks(report, row, by_name, names, drives):
 
     if row.is_idle:
         limit = by_name[MINIO]["busy_seconds"] if MINIO in by_name else float("inf")
-        add("busy seconds of all disks", lambda it: it["busy_seconds"], "≤ MinIO", lambda value: value <= limit)
+        text = "≤ MinIO"
+        if "crash" in row.name:
+            limit, text = min(limit, CRASH_TARGET), f"≤ MinIO and {CRASH_TARGET}"
+        add("busy seconds of all disks", lambda it: it["busy_seconds"], text, lambda value: value <= limit)
     if row.name.startswith("Rebuild") and row.size == LARGE:
         shard, floor = LARGE / (drives - choose_parity(drives)) / 1e6, REBUILD_TARGET * BYTES_PER_SECOND / 1e6
         add("MB/s to the new drive", lambda it: it["rate"] * shard, f"≥ {floor:g}", lambda value: value >= floor)

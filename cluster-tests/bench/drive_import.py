@@ -6,8 +6,7 @@ import shutil
 import statistics
 import time
 
-from bench.compare import find_program
-from bench.deployment import BUCKET, Deployment, MinioDeployment, alternate, settle
+from bench.deployment import BUCKET, Deployment, MinioDeployment, alternate, find_program, settle
 from bench.migrate import MIRROR, copy
 from bench.report import BenchError, Report, number, progress, spread
 from harness import KIB, MIB

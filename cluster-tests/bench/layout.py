@@ -10,7 +10,7 @@ from harness import KIB, MIB, free_ports
 
 NODES, DRIVES = 4, 2
 # The share of their rate that clients keep during a move.
-TARGET = 0.5
+TARGET = 0.7
 READ_OBJECTS = 200
 WORKLOADS = {
     "GET 4 KiB": ("get", {"size": 4 * KIB, "prefix": "small/"}),

@@ -4,8 +4,7 @@ import statistics
 import subprocess
 import time
 
-from bench.compare import find_program
-from bench.deployment import Deployment, MinioDeployment, alternate, settle
+from bench.deployment import Deployment, MinioDeployment, alternate, find_program, settle
 from bench.report import BenchError, number, progress, spread
 from harness import BINARY, KIB, MIB, USER
 

@@ -3,8 +3,7 @@
 import datetime
 import statistics
 
-from bench.compare import find_program
-from bench.deployment import Deployment, alternate, settle
+from bench.deployment import Deployment, alternate, find_program, settle
 from bench.migrate import copy
 from bench.report import progress, spread
 from harness import BINARY, KIB, MIB

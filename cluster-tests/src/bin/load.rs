@@ -37,7 +37,7 @@ enum Command {
         #[command(flatten)]
         server: ServerArgs,
         #[command(flatten)]
-        work: Workload,
+        work: Box<Workload>,
     },
     /// List a whole bucket, or one page repeatedly.
     List {

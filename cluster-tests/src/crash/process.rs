@@ -10,7 +10,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail, ensure};
 
 use crate::load::body::Bodies;
-use crate::load::connection::{BodyHandling, Connection, Endpoint, PayloadSigning, Request};
+use crate::load::connection::{BodyHandling, Connection, Endpoint, Request};
+use crate::load::payload::PayloadSigning;
 use crate::load::sign::Signer;
 
 /// Number of drives per server.

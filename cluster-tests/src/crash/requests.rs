@@ -67,7 +67,7 @@ pub async fn copy(connection: &mut Connection, from: &str, to: &str) -> Result<(
     let from = object_path(from);
     let to = object_path(to);
     let request = Request {
-        copy_source: Some(&from),
+        headers: &[("x-amz-copy-source", &from)],
         ..Request::new("PUT", &to)
     };
     let text = send(connection, &request).await?;

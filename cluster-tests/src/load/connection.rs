@@ -1,22 +1,23 @@
 //! A persistent connection with a minimal HTTP/1.1 (RFC 9112) client for S3.
 
-use std::io::{Error, ErrorKind, Result};
+use std::io::{Error, ErrorKind, IoSlice, Result};
+use std::iter;
 use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
-use sha2::{Digest, Sha256};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 
 use super::body::{Bodies, VerifyMode};
-use super::sign::{EMPTY_SHA256, Signer, SigningInput, UNSIGNED_PAYLOAD};
+use super::payload::{Payload, PayloadSigning};
+use super::sign::{Signer, SigningInput};
 use super::socket::{Socket, TlsConfig, connect};
 
 /// Size of the receive buffer in bytes, which also limits the response head.
 const BUFFER_LEN: usize = 256 * 1024;
-/// Bodies up to this size are sent in the same write as the request head.
-const MAX_COALESCED_BODY: u64 = 64 * 1024;
+/// The pieces of a request are combined into one write until they have this many bytes.
+const MIN_WRITE_LEN: usize = 192 * 1024;
 /// Size limit of a buffered response body, such as a listing page or an error.
 const MAX_COLLECTED_BODY: usize = 64 << 20;
 /// Time limit for each attempt of a request.
@@ -35,15 +36,6 @@ pub struct Endpoint {
     pub payload: PayloadSigning,
 }
 
-/// How the body of a PUT is covered by the signature.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub enum PayloadSigning {
-    /// Send `UNSIGNED-PAYLOAD`.
-    Unsigned,
-    /// Sign the SHA-256 of the body.
-    Sha256,
-}
-
 /// A request without its signature.
 #[derive(Debug, Clone, Copy)]
 pub struct Request<'a> {
@@ -53,12 +45,14 @@ pub struct Request<'a> {
     pub path: &'a str,
     /// Percent-encoded and sorted, every name with `=`, without `?`; may be empty.
     pub query: &'a str,
-    /// For CopyObject, the source as `/bucket/key`.
-    pub copy_source: Option<&'a str>,
+    /// Further headers to sign and send, with names in lower case.
+    pub headers: &'a [(&'a str, &'a str)],
     /// The first and last byte to request, inclusive.
     pub range: Option<(u64, u64)>,
     /// The request body.
     pub body: Body<'a>,
+    /// The digests of the body, if they have been computed already.
+    pub payload: Option<&'a Payload>,
 }
 
 /// The body of a request.
@@ -89,8 +83,8 @@ impl<'a> Body<'a> {
         }
     }
 
-    /// Returns the `Content-Length`, if any.
-    fn size(self) -> Option<u64> {
+    /// Returns the length before any encoding, if there is a body.
+    pub(super) fn size(self) -> Option<u64> {
         match self {
             Self::Absent => None,
             Self::Generated { size, .. } => Some(size),
@@ -98,13 +92,26 @@ impl<'a> Body<'a> {
         }
     }
 
-    /// Returns the next chunk after the first `sent` bytes. It is empty at the end.
-    fn chunk(self, bodies: &Bodies, sent: u64) -> Bytes {
-        match self {
-            Self::Generated { seed, from, size } => bodies.chunk(seed, from + sent, size - sent),
-            Self::Text(text) if sent == 0 => Bytes::copy_from_slice(text.as_bytes()),
-            Self::Absent | Self::Text(_) => Bytes::new(),
-        }
+    /// Returns the bytes from offset `start` up to `end`, in pieces.
+    pub(super) fn pieces(
+        self,
+        bodies: &Bodies,
+        mut start: u64,
+        end: u64,
+    ) -> impl Iterator<Item = Bytes> {
+        iter::from_fn(move || {
+            let piece = match self {
+                Self::Generated { seed, from, .. } if start < end => {
+                    bodies.chunk(seed, from + start, end - start)
+                }
+                Self::Text(text) if start < end => {
+                    Bytes::copy_from_slice(text.as_bytes().get(start as usize..end as usize)?)
+                }
+                _ => return None,
+            };
+            start += piece.len() as u64;
+            Some(piece)
+        })
     }
 }
 
@@ -115,9 +122,10 @@ impl<'a> Request<'a> {
             method,
             path,
             query: "",
-            copy_source: None,
+            headers: &[],
             range: None,
             body: Body::Absent,
+            payload: None,
         }
     }
 }
@@ -167,8 +175,6 @@ pub struct Connection {
     host: String,
     bodies: Bodies,
     stream: Option<Box<dyn Socket>>,
-    head: String,
-    out: Vec<u8>,
     input: Box<[u8]>,
     start: usize,
     end: usize,
@@ -184,8 +190,6 @@ impl Connection {
             endpoint,
             bodies,
             stream: None,
-            head: String::new(),
-            out: Vec::new(),
             input: vec![0; BUFFER_LEN].into(),
             start: 0,
             end: 0,
@@ -207,6 +211,16 @@ impl Connection {
     /// Sets the signer for later requests and returns the previous one.
     pub fn replace_signer(&mut self, signer: Signer) -> Signer {
         std::mem::replace(&mut self.endpoint.signer, signer)
+    }
+
+    /// Computes the digests that a request on this connection needs of its body.
+    pub fn hash(&self, body: Body<'_>) -> Payload {
+        Payload::new(self.endpoint.payload, &self.bodies, body)
+    }
+
+    /// Returns how requests are signed.
+    pub fn signing(&self) -> PayloadSigning {
+        self.endpoint.payload
     }
 
     /// Sends a request and reads the full response. If a reused connection fails before the first
@@ -273,18 +287,7 @@ impl Connection {
     }
 
     async fn send(&mut self, request: &Request<'_>) -> Result<()> {
-        self.write_head(request);
-        let mut sent = 0;
-        let size = request.body.size().unwrap_or(0);
-        self.out.clear();
-        self.out.extend_from_slice(self.head.as_bytes());
-        if size <= MAX_COALESCED_BODY {
-            while sent < size {
-                let chunk = request.body.chunk(&self.bodies, sent);
-                self.out.extend_from_slice(&chunk);
-                sent += chunk.len() as u64;
-            }
-        }
+        let pieces = self.encode(request);
         let stream = match &mut self.stream {
             Some(stream) => stream,
             none => {
@@ -292,67 +295,64 @@ impl Connection {
                 none.insert(stream)
             }
         };
-        stream.write_all(&self.out).await?;
-        while sent < size {
-            let chunk = request.body.chunk(&self.bodies, sent);
-            stream.write_all(&chunk).await?;
-            sent += chunk.len() as u64;
+        let mut slices: Vec<_> = pieces.iter().map(|piece| IoSlice::new(piece)).collect();
+        let mut rest = slices.as_mut_slice();
+        while !rest.is_empty() {
+            let mut length = 0;
+            let last = rest.iter().position(|slice| {
+                length += slice.len();
+                length >= MIN_WRITE_LEN
+            });
+            let batch = last.and_then(|last| rest.get(..=last)).unwrap_or(rest);
+            match stream.write_vectored(batch).await? {
+                0 => return Err(ErrorKind::WriteZero.into()),
+                count => IoSlice::advance_slices(&mut rest, count),
+            }
         }
         stream.flush().await
     }
 
-    fn write_head(&mut self, request: &Request<'_>) {
+    /// Signs a request, and returns its head followed by the pieces of its body.
+    fn encode(&mut self, request: &Request<'_>) -> Vec<Bytes> {
         let Request {
-            method,
-            path,
-            query,
-            copy_source,
-            range,
-            body,
+            method, path, body, ..
         } = *request;
-        let head = &mut self.head;
-        head.clear();
-        for part in [
-            method,
-            " ",
-            path,
-            if query.is_empty() { "" } else { "?" },
-            query,
-        ] {
-            head.push_str(part);
-        }
-        head.push_str(" HTTP/1.1\r\nhost: ");
-        head.push_str(&self.host);
-        head.push_str("\r\n");
-        if let Some(size) = body.size() {
-            head.push_str("content-length: ");
-            head.push_str(&size.to_string());
-            head.push_str("\r\n");
-        }
-        if let Some((first, last)) = range {
-            head.extend([
-                "range: bytes=",
-                &first.to_string(),
-                "-",
-                &last.to_string(),
-                "\r\n",
-            ]);
-        }
-        let digest = match (body, self.endpoint.payload) {
-            (Body::Absent, _) => EMPTY_SHA256.to_owned(),
-            (_, PayloadSigning::Unsigned) => UNSIGNED_PAYLOAD.to_owned(),
-            (body, PayloadSigning::Sha256) => digest(&self.bodies, body),
+        let payload = match request.payload {
+            Some(payload) => payload,
+            None => &self.hash(body),
         };
+        let size = body.size().unwrap_or(0).to_string();
+        let mut headers = request.headers.to_vec();
+        payload.add_headers(&size, &mut headers);
         let target = SigningInput {
             method,
             host: &self.host,
             path,
-            query,
-            copy_source,
-            payload: &digest,
+            query: request.query,
+            headers: &headers,
+            payload: payload.content_sha256(),
         };
-        self.endpoint.signer.write_headers(&target, head);
-        head.push_str("\r\n");
+        let signer = &mut self.endpoint.signer;
+        let mut lines = String::with_capacity(512);
+        let (query, signature) = if self.endpoint.payload == PayloadSigning::Presigned {
+            (signer.presign(&target, &mut lines), String::new())
+        } else {
+            let signature = signer.write_headers(&target, &mut lines);
+            (request.query.to_owned(), signature)
+        };
+        let mut pieces = Vec::new();
+        payload.encode(&self.bodies, body, signer, signature, &mut pieces);
+        if body != Body::Absent {
+            let length: usize = pieces.iter().map(Bytes::len).sum();
+            lines.extend(["content-length: ", &length.to_string(), "\r\n"]);
+        }
+        if let Some((first, last)) = request.range {
+            lines += &format!("range: bytes={first}-{last}\r\n");
+        }
+        let separator = if query.is_empty() { "" } else { "?" };
+        let head = format!("{method} {path}{separator}{query} HTTP/1.1\r\n{lines}\r\n");
+        pieces.insert(0, head.into());
+        pieces
     }
 
     /// Reads more data into the buffer, compacting it first if it is full.
@@ -499,17 +499,6 @@ fn parse_head(bytes: &[u8]) -> Result<ResponseHead> {
         }
     }
     Ok(head)
-}
-
-fn digest(bodies: &Bodies, body: Body<'_>) -> String {
-    let mut hash = Sha256::new();
-    let mut offset = 0;
-    while offset < body.size().unwrap_or(0) {
-        let chunk = body.chunk(bodies, offset);
-        hash.update(&chunk);
-        offset += chunk.len() as u64;
-    }
-    hex::encode(hash.finalize())
 }
 
 fn malformed(detail: &str) -> Error {

@@ -7,6 +7,7 @@ pub mod body;
 pub mod connection;
 pub mod list;
 mod operation;
+pub mod payload;
 pub mod report;
 pub mod run;
 pub mod sign;

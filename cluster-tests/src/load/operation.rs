@@ -5,7 +5,8 @@
 use super::body::{Bodies, splitmix};
 use super::connection::{Body, BodyHandling, Connection, HttpResponse, Request};
 use super::list::{PAGE_KEYS, Page, encode, page_query};
-use super::run::{Op, Workload};
+use super::payload::Payload;
+use super::run::{Op, RequestArgs, Workload};
 
 /// Characters of an error body to report when it has no S3 error code.
 const MAX_ERROR_CHARS: usize = 160;
@@ -17,31 +18,38 @@ pub(super) struct TransferTotals {
     pub(super) keys: u64,
 }
 
-/// Performs operation `number` of a run.
+/// Performs operation `number` of a run. `payload` has the digests for a `put`, if they are known.
 pub(super) async fn perform(
     connection: &mut Connection,
     op: Op,
     workload: &Workload,
     bodies: &Bodies,
     number: u64,
+    payload: Option<&Payload>,
 ) -> Result<TransferTotals, String> {
     // Multiplicative hashing scrambles the key order to avoid cache locality.
     let scrambled = number.wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 16;
     let index = match op {
         _ if workload.shuffle.is_some() => number,
         Op::Put | Op::Multipart | Op::Delete => workload.first + number,
+        Op::Part => 0,
+        Op::Request => number % workload.keys.max(1),
         Op::Get | Op::Range | Op::Head => scrambled % workload.keys.max(1),
         // Every page is full if there are enough keys.
         Op::Page => scrambled % workload.keys.saturating_sub(PAGE_KEYS).max(1),
     };
     let path = workload.path(index);
-    let seed = bodies.seed(&path);
+    let seed = workload.seed(bodies, &path);
+    let headers = workload.header.iter();
+    let headers: Vec<_> = headers.map(|(name, value)| (&**name, &**value)).collect();
     let size = workload.size;
     let check = workload.check;
     let bytes = match op {
         Op::Put => {
             let request = Request {
+                headers: &headers,
                 body: Body::generated(seed, size),
+                payload,
                 ..Request::new("PUT", &path)
             };
             send(connection, &request, BodyHandling::Collect, 200).await?;
@@ -51,6 +59,14 @@ pub(super) async fn perform(
             upload_in_parts(connection, workload, &path, seed).await?;
             size
         }
+        Op::Part => {
+            let size = workload.part_size;
+            let from = number * size;
+            let body = Body::Generated { seed, from, size };
+            upload_part(connection, &path, &workload.request.query, number + 1, body).await?;
+            size
+        }
+        Op::Request => send_described(connection, &workload.request, &path, &headers).await?,
         Op::Get => {
             let request = Request::new("GET", &path);
             let handling = BodyHandling::Verify { seed, check };
@@ -97,37 +113,76 @@ async fn upload_in_parts(
     path: &str,
     seed: u64,
 ) -> Result<(), String> {
-    let created = post(connection, path, "uploads=", "").await?;
+    let has_crc32 = connection.signing().has_crc32();
+    let algorithm = has_crc32.then_some(("x-amz-checksum-algorithm", "CRC32"));
+    let created = post(connection, path, "uploads=", algorithm.as_slice(), "").await?;
     let id = encode(element_text(&created, "<UploadId>").ok_or("missing UploadId")?);
+    let query = format!("uploadId={id}");
     let mut document = "<CompleteMultipartUpload>".to_owned();
     for index in 0..workload.size.div_ceil(workload.part_size) {
         let from = index * workload.part_size;
-        let number = (index + 1).to_string();
         let size = workload.part_size.min(workload.size - from);
-        let query = format!("partNumber={number}&uploadId={id}");
-        let request = Request {
-            query: &query,
-            body: Body::Generated { seed, from, size },
-            ..Request::new("PUT", path)
-        };
-        let response = send(connection, &request, BodyHandling::Collect, 200).await?;
-        let etag = response.etag.ok_or("missing ETag")?;
-        document.extend([
-            "<Part><PartNumber>",
-            &number,
-            "</PartNumber><ETag>",
-            &etag,
-            "</ETag></Part>",
-        ]);
+        let body = Body::Generated { seed, from, size };
+        document += &upload_part(connection, path, &query, index + 1, body).await?;
     }
     document.push_str("</CompleteMultipartUpload>");
-    let completed = post(connection, path, &format!("uploadId={id}"), &document).await?;
+    let completed = post(connection, path, &query, &[], &document).await?;
     // CompleteMultipartUpload can report an error with status 200.
     if completed.contains("<CompleteMultipartUploadResult") {
         Ok(())
     } else {
         Err(describe_error(200, &completed))
     }
+}
+
+/// Uploads a part, and returns its element for CompleteMultipartUpload.
+async fn upload_part(
+    connection: &mut Connection,
+    path: &str,
+    upload_query: &str,
+    number: u64,
+    body: Body<'_>,
+) -> Result<String, String> {
+    let payload = connection.hash(body);
+    let request = Request {
+        query: &format!("partNumber={number}&{upload_query}"),
+        body,
+        payload: Some(&payload),
+        ..Request::new("PUT", path)
+    };
+    let response = send(connection, &request, BodyHandling::Collect, 200).await?;
+    let etag = response.etag.ok_or("missing ETag")?;
+    let checksum = payload.crc32().map_or_else(String::new, |crc32| {
+        format!("<ChecksumCRC32>{crc32}</ChecksumCRC32>")
+    });
+    Ok(format!(
+        "<Part><PartNumber>{number}</PartNumber><ETag>{etag}</ETag>{checksum}</Part>"
+    ))
+}
+
+/// Sends the request that the flags describe, checks the response and returns its size.
+async fn send_described(
+    connection: &mut Connection,
+    flags: &RequestArgs,
+    key_path: &str,
+    headers: &[(&str, &str)],
+) -> Result<u64, String> {
+    let request = Request {
+        query: &flags.query,
+        headers,
+        body: flags.body.as_deref().map_or(Body::Absent, Body::Text),
+        ..Request::new(&flags.method, flags.path.as_deref().unwrap_or(key_path))
+    };
+    let response = send(connection, &request, BodyHandling::Collect, flags.status).await?;
+    if let Some(expected) = &flags.expect {
+        let text = String::from_utf8_lossy(&response.body);
+        let found = text.matches(expected).count();
+        if flags.count.map_or(found == 0, |count| found != count) {
+            let error = describe_error(response.status, &text);
+            return Err(format!("{found} matches of {expected}: {error}"));
+        }
+    }
+    Ok(response.body.len() as u64)
 }
 
 /// Lists the keys after key number `index`, and checks their count and the first and last one.
@@ -159,10 +214,12 @@ async fn post(
     connection: &mut Connection,
     path: &str,
     query: &str,
+    headers: &[(&str, &str)],
     body: &str,
 ) -> Result<String, String> {
     let request = Request {
         query,
+        headers,
         body: Body::Text(body),
         ..Request::new("POST", path)
     };
@@ -208,7 +265,7 @@ fn element_text<'a>(document: &'a str, start_tag: &str) -> Option<&'a str> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Bodies, Op, TransferTotals, Workload, perform, splitmix};
+    use super::{Bodies, Op, RequestArgs, TransferTotals, Workload, perform, splitmix};
     use crate::load::body::VerifyMode;
     use crate::load::connection::tests::{connect_to_mock, raw_response};
 
@@ -232,13 +289,23 @@ mod tests {
             ops: Some(1),
             seconds: None,
             check: VerifyMode::Full,
+            source: None,
+            prehash: false,
+            header: Vec::new(),
+            request: RequestArgs {
+                method: "GET".into(),
+                status: 200,
+                expect: Some("<Part>".into()),
+                count: Some(2),
+                ..RequestArgs::default()
+            },
         };
         let responses = responses.iter().map(|(status, body)| {
             let headers = "connection: close\r\netag: \"e\"\r\ncontent-length";
             raw_response(&format!("{status} X\r\n{headers}: {}", body.len()), body)
         });
         let mut connection = connect_to_mock(responses.collect()).await;
-        perform(&mut connection, op, &workload, &Bodies::new(), 0).await
+        perform(&mut connection, op, &workload, &Bodies::new(), 0, None).await
     }
 
     #[tokio::test]
@@ -280,6 +347,20 @@ mod tests {
         );
         let failure = upload("<Error><Code>InternalError</Code></Error>").await;
         assert_eq!(failure.unwrap_err(), "status 200 InternalError");
+    }
+
+    #[tokio::test]
+    async fn described_request_counts_only_with_the_expected_response() {
+        let send = async |status, body: &str| {
+            perform_first(Op::Request, 1, &[(status, body.as_bytes())]).await
+        };
+        assert!(send(200, "<Part><Part>").await.is_ok());
+        assert!(send(200, "<Part>").await.is_err());
+        assert!(send(503, "<Part><Part>").await.is_err());
+        assert_eq!(
+            send(200, "<Code>SlowDown</Code>").await.unwrap_err(),
+            "0 matches of <Part>: status 200 SlowDown"
+        );
     }
 
     #[tokio::test]

@@ -12,8 +12,9 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::task::LocalSet;
 
 use super::body::{Bodies, VerifyMode, splitmix};
-use super::connection::{Connection, Endpoint, PayloadSigning};
+use super::connection::{Body, Connection, Endpoint};
 use super::operation::perform;
+use super::payload::{Payload, PayloadSigning};
 use super::report::{Report, Stats, process_cpu};
 use super::sign::Signer;
 use super::socket::{TlsConfig, load_tls_config};
@@ -77,6 +78,8 @@ pub enum Op {
     Put,
     /// As `put`, with one multipart upload per key. Each client sends its parts in sequence.
     Multipart,
+    /// Uploads parts 1, 2, 3 … of key 0. `--query` names the upload.
+    Part,
     /// Gets keys in scrambled order.
     Get,
     /// As `get`, for one part of each object at an unaligned offset.
@@ -87,6 +90,8 @@ pub enum Op {
     Delete,
     /// One page of a listing that starts after a scrambled key.
     Page,
+    /// Any other request, as `--method` and the flags after it describe it. Cycles through the keys.
+    Request,
 }
 
 /// Workload parameters.
@@ -104,7 +109,7 @@ pub struct Workload {
     /// Number of the first key, for `put`, `multipart` and `delete`.
     #[arg(long, default_value_t = 0)]
     pub first: u64,
-    /// Number of existing keys, for `get`, `range`, `head` and `page`.
+    /// Number of existing keys, for `get`, `range`, `head`, `page` and `request`.
     #[arg(long, default_value_t = 1)]
     pub keys: u64,
     /// Visit each of the first `--keys` keys at most once, in the random order of this seed.
@@ -113,7 +118,7 @@ pub struct Workload {
     /// Bytes per object.
     #[arg(long, default_value_t = 4096)]
     pub size: u64,
-    /// Bytes per part, for `multipart` and `range`.
+    /// Bytes per part, for `multipart`, `part` and `range`.
     #[arg(long, default_value_t = 8 << 20, value_parser = clap::value_parser!(u64).range(1..))]
     pub part_size: u64,
     /// Requests in flight.
@@ -131,6 +136,49 @@ pub struct Workload {
     /// How closely bodies are compared.
     #[arg(long, value_enum, default_value = "sample")]
     pub check: VerifyMode,
+    /// Use the body of this `/bucket/key` for every key, for example to verify copies.
+    #[arg(long, value_name = "PATH")]
+    pub source: Option<String>,
+    /// For `put`, hash all `--ops` bodies before the clock starts.
+    #[arg(long, requires = "ops", conflicts_with = "shuffle")]
+    pub prehash: bool,
+    /// A further header for `put` and `request`. The name must be in lower case.
+    #[arg(long, value_name = "NAME:VALUE", value_parser = parse_header)]
+    pub header: Vec<(String, String)>,
+    /// The flags of `request`.
+    #[command(flatten)]
+    pub request: RequestArgs,
+}
+
+/// A request and its expected response.
+#[derive(Debug, Clone, Default, clap::Args)]
+pub struct RequestArgs {
+    /// HTTP method.
+    #[arg(long, default_value = "GET")]
+    pub method: String,
+    /// Path to request instead of that of a key.
+    #[arg(long)]
+    pub path: Option<String>,
+    /// Query: percent-encoded and sorted, every name with `=`.
+    #[arg(long, default_value = "")]
+    pub query: String,
+    /// Body to send.
+    #[arg(long)]
+    pub body: Option<String>,
+    /// Expected status.
+    #[arg(long, default_value_t = 200)]
+    pub status: u16,
+    /// Text that the response must contain.
+    #[arg(long, value_name = "TEXT")]
+    pub expect: Option<String>,
+    /// How often exactly the response must contain the text.
+    #[arg(long, requires = "expect")]
+    pub count: Option<usize>,
+}
+
+fn parse_header(text: &str) -> Result<(String, String)> {
+    let (name, value) = text.split_once(':').context("expected NAME:VALUE")?;
+    Ok((name.into(), value.into()))
 }
 
 impl Workload {
@@ -142,6 +190,11 @@ impl Workload {
             fan => format!("/{bucket}/{prefix}{:05}/{:05}", index / fan, index % fan),
         }
     }
+
+    /// Returns the seed of the body that belongs at `path`.
+    pub fn seed(&self, bodies: &Bodies, path: &str) -> u64 {
+        bodies.seed(self.source.as_deref().unwrap_or(path))
+    }
 }
 
 /// State shared by all clients of a run.
@@ -152,6 +205,8 @@ struct RunState {
     bodies: Bodies,
     /// The key numbers to visit, with `--shuffle`.
     order: Option<Vec<u64>>,
+    /// The digests for each operation, with `--prehash`.
+    payloads: Vec<Payload>,
     next: AtomicU64,
     clients: AtomicUsize,
 }
@@ -174,11 +229,22 @@ pub fn run(server: &ServerArgs, op: Op, workload: &Workload) -> Result<Report> {
         "specify --ops or --seconds"
     );
     let threads = workload.threads.clamp(1, workload.clients.max(1));
+    let bodies = Bodies::new();
+    let prehashed = workload.ops.filter(|_| workload.prehash).unwrap_or(0);
+    let payloads = (0..prehashed).map(|number| {
+        let seed = workload.seed(&bodies, &workload.path(workload.first + number));
+        Payload::new(
+            server.payload,
+            &bodies,
+            Body::generated(seed, workload.size),
+        )
+    });
     let shared = Arc::new(RunState {
+        payloads: payloads.collect(),
         server: server.clone(),
         op,
         workload: workload.clone(),
-        bodies: Bodies::new(),
+        bodies,
         order: workload
             .shuffle
             .map(|seed| shuffle_keys(workload.keys, seed)),
@@ -285,8 +351,10 @@ async fn run_client(shared: Arc<RunState>, client: Client, deadline: Option<Inst
     let mut stats = Stats::default();
     loop {
         let started = Instant::now();
-        // Checked before a number is taken, so that the written keys have no gaps.
-        if deadline.is_some_and(|deadline| started >= deadline) {
+        // Checked before a number is taken, so that the written keys have no gaps. Even the
+        // shortest run performs one operation.
+        let is_late = deadline.is_some_and(|deadline| started >= deadline);
+        if is_late && shared.next.load(Ordering::Relaxed) > 0 {
             return stats;
         }
         let mut number = shared.next.fetch_add(1, Ordering::Relaxed);
@@ -302,7 +370,8 @@ async fn run_client(shared: Arc<RunState>, client: Client, deadline: Option<Inst
         if let Some(next) = signers.pop_front() {
             signers.push_back(connection.replace_signer(next));
         }
-        match perform(&mut connection, *op, workload, bodies, number).await {
+        let payload = shared.payloads.get(number as usize);
+        match perform(&mut connection, *op, workload, bodies, number, payload).await {
             Ok(transferred) => {
                 let micros = started.elapsed().as_micros();
                 stats

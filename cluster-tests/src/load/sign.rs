@@ -1,12 +1,12 @@
-//! AWS Signature Version 4 in a header, for requests whose path and query are already
-//! encoded. The signing key is derived once per day, so a request costs two hashes and
-//! one HMAC.
+//! AWS Signature Version 4, for requests whose path and query are already encoded. The signing key
+//! is derived once per day, so a request costs two hashes and one HMAC.
 
-use std::fmt::Write;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use hmac::{Hmac, KeyInit, Mac};
 use sha2::{Digest, Sha256};
+
+use super::list::encode;
 
 /// The payload hash of a request whose body is not signed.
 pub const UNSIGNED_PAYLOAD: &str = "UNSIGNED-PAYLOAD";
@@ -23,7 +23,7 @@ pub struct Signer {
     signing_key: [u8; 32],
     second: u64,
     timestamp: String,
-    canonical: String,
+    scope: String,
 }
 
 /// The parts of a request that a signature covers.
@@ -37,9 +37,9 @@ pub struct SigningInput<'a> {
     pub path: &'a str,
     /// Percent-encoded, sorted by name, every name with `=`.
     pub query: &'a str,
-    /// The `x-amz-copy-source` header, if any.
-    pub copy_source: Option<&'a str>,
-    /// Hex SHA-256 of the body, or [`UNSIGNED_PAYLOAD`].
+    /// Further headers, with names in lower case.
+    pub headers: &'a [(&'a str, &'a str)],
+    /// The value of `x-amz-content-sha256`.
     pub payload: &'a str,
 }
 
@@ -54,70 +54,104 @@ impl Signer {
             signing_key: [0; 32],
             second: u64::MAX,
             timestamp: String::new(),
-            canonical: String::new(),
+            scope: String::new(),
         }
     }
 
-    /// Signs `target` at the current time and appends the resulting header lines to `out`.
-    pub fn write_headers(&mut self, target: &SigningInput<'_>, out: &mut String) {
-        let now = SystemTime::now()
-            .duration_since(UNIX_EPOCH)
-            .expect("a clock after 1970");
-        self.write_headers_at(target, now.as_secs(), out);
+    /// Signs `target` at the current time, and appends the signed header lines to `out`. Returns the
+    /// signature.
+    pub fn write_headers(&mut self, target: &SigningInput<'_>, out: &mut String) -> String {
+        self.write_headers_at(target, unix_seconds(), out)
     }
 
-    fn write_headers_at(&mut self, target: &SigningInput<'_>, second: u64, out: &mut String) {
+    fn write_headers_at(
+        &mut self,
+        target: &SigningInput<'_>,
+        second: u64,
+        out: &mut String,
+    ) -> String {
         self.advance_to(second);
-        let Self {
-            timestamp,
-            region,
-            canonical,
-            ..
-        } = self;
-        let date = timestamp.split('T').next().unwrap_or_default();
-        canonical.clear();
-        let SigningInput {
-            method,
-            host,
-            path,
-            query,
-            copy_source,
-            payload,
-        } = target;
-        let (copy_header, copy_name) = match copy_source {
-            Some(source) => (
-                format!("x-amz-copy-source:{source}\n"),
-                "x-amz-copy-source;",
-            ),
-            None => (String::new(), ""),
-        };
-        let written = write!(
-            canonical,
-            "{method}\n{path}\n{query}\nhost:{host}\nx-amz-content-sha256:{payload}\n{copy_header}\
-             x-amz-date:{timestamp}\n\nhost;x-amz-content-sha256;{copy_name}x-amz-date\n{payload}"
-        );
-        debug_assert!(written.is_ok());
-        let hash = hex::encode(Sha256::digest(canonical.as_bytes()));
-        canonical.clear();
-        let written = write!(
-            canonical,
-            "AWS4-HMAC-SHA256\n{timestamp}\n{date}/{region}/s3/aws4_request\n{hash}"
-        );
-        debug_assert!(written.is_ok());
-        let signature = hex::encode(mac(&self.signing_key, canonical.as_bytes()));
-        if let Some(source) = copy_source {
-            out.push_str("x-amz-copy-source: ");
-            out.push_str(source);
-            out.push_str("\r\n");
+        let own = [
+            ("x-amz-content-sha256", target.payload),
+            ("x-amz-date", &self.timestamp),
+        ];
+        let (headers, names) = sort_headers(target, &own);
+        let signature = self.sign_request(target, &headers, &names);
+        for (name, value) in headers {
+            out.extend([name, ": ", value, "\r\n"]);
         }
-        let written = write!(
-            out,
-            "x-amz-content-sha256: {payload}\r\nx-amz-date: {timestamp}\r\nauthorization: \
-             AWS4-HMAC-SHA256 Credential={}/{date}/{region}/s3/aws4_request,SignedHeaders=host;\
-             x-amz-content-sha256;{copy_name}x-amz-date,Signature={signature}\r\n",
-            self.access_key
+        out.extend([
+            "authorization: AWS4-HMAC-SHA256 Credential=",
+            &self.access_key,
+            "/",
+            &self.scope,
+            ",SignedHeaders=",
+            &names,
+            ",Signature=",
+            &signature,
+            "\r\n",
+        ]);
+        signature
+    }
+
+    /// Appends the signed header lines of `target` to `out`, and returns the query of a presigned
+    /// URL. The names in the query of `target` must start with a lower-case letter.
+    pub fn presign(&mut self, target: &SigningInput<'_>, out: &mut String) -> String {
+        self.advance_to(unix_seconds());
+        let (headers, names) = sort_headers(target, &[]);
+        let query = format!(
+            "X-Amz-Algorithm=AWS4-HMAC-SHA256&X-Amz-Credential={}&X-Amz-Date={}&X-Amz-Expires=3600\
+             &X-Amz-SignedHeaders={}{}{}",
+            encode(&format!("{}/{}", self.access_key, self.scope)),
+            self.timestamp,
+            encode(&names),
+            if target.query.is_empty() { "" } else { "&" },
+            target.query
         );
-        debug_assert!(written.is_ok());
+        let target = SigningInput {
+            query: &query,
+            payload: UNSIGNED_PAYLOAD,
+            ..*target
+        };
+        let signature = self.sign_request(&target, &headers, &names);
+        for (name, value) in headers {
+            out.extend([name, ": ", value, "\r\n"]);
+        }
+        format!("{query}&X-Amz-Signature={signature}")
+    }
+
+    /// Returns the signature of a chunk of the last request. `hash` is its hex SHA-256.
+    pub fn sign_chunk(&self, previous: &str, hash: &str) -> String {
+        self.sign("-PAYLOAD", &format!("{previous}\n{EMPTY_SHA256}\n{hash}"))
+    }
+
+    /// Returns the signature of the trailer of the last request, which is one `name:value`.
+    pub fn sign_trailer(&self, previous: &str, trailer: &str) -> String {
+        let hash = hex::encode(Sha256::digest(format!("{trailer}\n")));
+        self.sign("-TRAILER", &format!("{previous}\n{hash}"))
+    }
+
+    fn sign_request(
+        &self,
+        target: &SigningInput<'_>,
+        headers: &[(&str, &str)],
+        names: &str,
+    ) -> String {
+        let mut canonical = String::with_capacity(512);
+        canonical.extend([target.method, "\n", target.path, "\n", target.query, "\n"]);
+        for &(name, value) in headers {
+            canonical.extend([name, ":", value, "\n"]);
+        }
+        canonical.extend(["\n", names, "\n", target.payload]);
+        self.sign("", &hex::encode(Sha256::digest(canonical)))
+    }
+
+    fn sign(&self, algorithm_suffix: &str, content: &str) -> String {
+        let Self {
+            timestamp, scope, ..
+        } = self;
+        let text = format!("AWS4-HMAC-SHA256{algorithm_suffix}\n{timestamp}\n{scope}\n{content}");
+        hex::encode(mac(&self.signing_key, text.as_bytes()))
     }
 
     /// Updates the cached timestamp and, when the date changes, the signing key.
@@ -130,12 +164,29 @@ impl Signer {
         if self.day != second / 86_400 {
             self.day = second / 86_400;
             let date = self.timestamp.split('T').next().unwrap_or_default();
+            self.scope = format!("{date}/{}/s3/aws4_request", self.region);
             let start = format!("AWS4{}", self.secret_key);
             let key = mac(start.as_bytes(), date.as_bytes());
             let key = mac(&key, self.region.as_bytes());
             self.signing_key = mac(&mac(&key, b"s3"), b"aws4_request");
         }
     }
+}
+
+/// Returns all headers to sign in their canonical order, and the list of their names.
+fn sort_headers<'a>(
+    target: &SigningInput<'a>,
+    own: &[(&'a str, &'a str)],
+) -> (Vec<(&'a str, &'a str)>, String) {
+    let mut headers = [&[("host", target.host)], own, target.headers].concat();
+    headers.sort_unstable();
+    let names: Vec<_> = headers.iter().map(|(name, _)| *name).collect();
+    (headers, names.join(";"))
+}
+
+fn unix_seconds() -> u64 {
+    let now = SystemTime::now().duration_since(UNIX_EPOCH);
+    now.expect("a clock after 1970").as_secs()
 }
 
 fn mac(key: &[u8], data: &[u8]) -> [u8; 32] {
@@ -174,7 +225,7 @@ mod tests {
             host: "examplebucket.s3.amazonaws.com",
             path: "/",
             query: "lifecycle=",
-            copy_source: None,
+            headers: &[],
             payload: EMPTY_SHA256,
         };
         let mut headers = String::new();
