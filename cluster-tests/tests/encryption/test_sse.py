@@ -355,7 +355,7 @@ def test_sse_s3_parts_have_plaintext_etags():
 
 
 def test_reuploaded_part_has_different_ciphertext(server):
-    """With SSE-KMS, a part's ETag is the MD5 of its ciphertext."""
+    """With SSE-KMS, a part's ETag is derived from the salt of its key."""
     s3, params = server.client(), {"Bucket": server.bucket(), "Key": "k"}
     for size in (16, 100 * KIB, 3 * MIB + 5):
         data = body("again", size)

@@ -43,6 +43,8 @@ struct SourceReader {
     version: Option<VersionId>,
     /// The range being read.
     range: ByteRange,
+    /// The MD5 of that range, if it is stored.
+    md5: Option<[u8; 16]>,
     bytes: ObjectBytes,
 }
 
@@ -88,11 +90,13 @@ impl SourceReader {
                 .conditions
                 .check_copy_source(&etag, header.modified)?;
             let range = select_range(&header, sse_mode)?;
+            let md5 = sse::stored_md5(handler, object_ref, &found, range);
             if let Some(bytes) = starter.try_start(found, range, sse_mode).await? {
                 return Ok(Self {
                     metadata,
                     version: versioned.then_some(header.version),
                     range,
+                    md5,
                     bytes,
                 });
             }
@@ -113,6 +117,7 @@ fn map_source_error(error: &store::Error, source: &CopySource) -> S3Error {
 /// Adapts the source's data stream to the body of a write.
 struct CopyBody {
     bytes: ObjectBytes,
+    md5: Option<[u8; 16]>,
     early: EarlyResponse,
     checksummer: Option<Checksummer>,
     /// The metadata of the copy.
@@ -129,6 +134,10 @@ impl store::Body for CopyBody {
             checksummer.update(piece);
         }
         Ok(piece)
+    }
+
+    fn known_md5(&self) -> Option<[u8; 16]> {
+        self.md5
     }
 
     fn reserved_version(&self) -> Option<VersionId> {
@@ -152,6 +161,7 @@ impl store::Body for CopyBody {
 fn copy_body(
     op: &CopyObject,
     bytes: ObjectBytes,
+    md5: Option<[u8; 16]>,
     source: ObjectMetadata,
     early: EarlyResponse,
 ) -> CopyBody {
@@ -186,6 +196,7 @@ fn copy_body(
     };
     CopyBody {
         bytes,
+        md5,
         early,
         checksummer: recompute.map(Checksummer::new),
         metadata: ObjectMetadata {
@@ -250,7 +261,7 @@ pub(crate) async fn object(
     let source = SourceReader::open(handler, req, &op.source, select_range).await?;
     let _guard = handler.store.start_bucket_write(bucket.id());
     handler.check_bucket_writable(&op.bucket, bucket.id())?;
-    let mut body = copy_body(op, source.bytes, source.metadata, early.clone());
+    let mut body = copy_body(op, source.bytes, source.md5, source.metadata, early.clone());
     body.metadata.is_public = req.sets_public_acl;
     if op.tagging == Directive::Copy && !body.metadata.tags.is_empty() {
         authorize_source_tags(req, &op.source, &body.metadata.tags)?;
@@ -343,6 +354,7 @@ pub(crate) async fn part(
     ));
     let body = CopyBody {
         bytes: source.bytes,
+        md5: source.md5,
         early,
         checksummer: Some(Checksummer::new(part_algorithm(&upload))),
         metadata: ObjectMetadata::default(),

@@ -379,6 +379,34 @@ pub(crate) fn stored_etag(
     }
 }
 
+/// Returns the MD5 of a range of a version's plaintext, if that is stored: the range must be exactly
+/// one part, which was not written with SSE-C or SSE-KMS.
+pub(crate) fn stored_md5(
+    handler: &S3Handler,
+    object: ObjectRef<'_>,
+    found: &StoredVersion,
+    range: ByteRange,
+) -> Option<[u8; 16]> {
+    let mut end = 0;
+    let extent = found.metadata.extents.iter().find(|extent| {
+        let start = end;
+        end += extent.plain_size();
+        range == ByteRange { start, end }
+    })?;
+    let scope = EtagContext {
+        bucket: object.bucket,
+        key: object.key.as_str(),
+        part: extent.number,
+    };
+    // The form of the ETag shows the original mode, whereas a batch job can change the envelope's.
+    match found.header.etag {
+        Etag::EncryptedMd5(_) | Etag::EncryptedMultipart(..) => {
+            Some(handler.etag_cipher.decrypt_md5(scope, extent.md5))
+        }
+        Etag::Md5(_) | Etag::Multipart(..) => extent.salt.is_none().then_some(extent.md5),
+    }
+}
+
 /// Decrypts checksums in place. Does nothing without a data key.
 pub(crate) fn decrypt_checksums<'s>(
     sse_mode: Option<&SseMode>,

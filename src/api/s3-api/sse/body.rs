@@ -29,12 +29,12 @@ struct EncryptionState<'a> {
     encryptor: crypto::StreamEncryptor,
     /// Input that is not yet encrypted.
     pending: Bytes,
-    /// Hashes the plaintext, if `Content-MD5` must be verified and the store hashes the ciphertext.
+    /// Hashes the plaintext, if `Content-MD5` must be verified and the store does not hash it.
     md5: Option<Md5>,
     checksum_salt: Salt,
-    /// The MD5 that the store computed, set when the body ends.
+    /// The digest of the ETag, set when the body ends.
     etag_md5: [u8; 16],
-    /// Plaintext that the store has yet to hash, if the ETag is the plaintext's MD5.
+    /// Plaintext that the store has yet to hash, if the ETag is its MD5 and not yet known.
     plaintext: Option<PlaintextBuffer>,
     renewal: Option<Box<EnvelopeRenewal>>,
     /// The envelope passed to the store, if it replaced the original one.
@@ -81,7 +81,8 @@ impl<'a, B: Body> EncryptingBody<'a, B> {
             md5: (verify_md5 && !sse_mode.encrypts_etag()).then(Md5::new),
             checksum_salt,
             etag_md5: [0; 16],
-            plaintext: sse_mode.encrypts_etag().then(PlaintextBuffer::default),
+            plaintext: (sse_mode.encrypts_etag() && body.known_md5().is_none())
+                .then(PlaintextBuffer::default),
             renewal: None,
             renewed_envelope: None,
         };
@@ -170,6 +171,14 @@ impl<B: Body<Error = S3Error>> Body for EncryptingBody<'_, B> {
         self.state.as_ref().map(|state| state.run.salt)
     }
 
+    fn known_md5(&self) -> Option<[u8; 16]> {
+        match &self.state {
+            // With SSE-C and SSE-KMS, an ETag only needs to be unique.
+            Some(state) if !state.sse_mode.encrypts_etag() => Some(store::md5_of(&state.run.salt)),
+            _ => self.body.known_md5(),
+        }
+    }
+
     fn take_md5_input(&mut self) -> Option<Vec<Bytes>> {
         self.state
             .as_mut()?
@@ -208,10 +217,10 @@ impl<B: Body<Error = S3Error>> Body for EncryptingBody<'_, B> {
             return self.body.finish(md5);
         };
         state.etag_md5 = md5;
-        let plaintext_md5 = match (&state.plaintext, state.md5.take()) {
-            (Some(_), _) => md5,
-            (None, Some(hasher)) => hasher.finalize().into(),
-            (None, None) => [0; 16],
+        let plaintext_md5 = match state.md5.take() {
+            Some(hasher) => hasher.finalize().into(),
+            None if state.sse_mode.encrypts_etag() => md5,
+            None => [0; 16],
         };
         let mut metadata = self.body.finish(plaintext_md5)?;
         if let Some(renewal) = state.renewal.take() {

@@ -28,13 +28,21 @@ use crate::shards::staging::FixedEncoding;
 use crate::shards::stream::StoredVersion;
 
 /// Adapts the data of a stored version to the body of a write.
-struct StoredBody(BoxStream<'static, Result<Bytes, Error>>);
+struct StoredBody {
+    bytes: BoxStream<'static, Result<Bytes, Error>>,
+    /// The MD5 as it is stored, which may be encrypted or that of the plaintext.
+    md5: [u8; 16],
+}
 
 impl Body for StoredBody {
     type Error = Error;
 
     async fn next(&mut self) -> Result<Option<Bytes>, Error> {
-        self.0.next().await.transpose()
+        self.bytes.next().await.transpose()
+    }
+
+    fn known_md5(&self) -> Option<[u8; 16]> {
+        Some(self.md5)
     }
 
     fn finish(&mut self, _: [u8; 16]) -> Result<ObjectMetadata, Error> {
@@ -62,7 +70,10 @@ impl ErasureSet {
             // A download of shard files can continue only with other files.
             may_inline: old.data_location == DataLocation::Inline,
         });
-        let mut stored = StoredBody(bytes);
+        let mut stored = StoredBody {
+            bytes,
+            md5: old.md5,
+        };
         let mut body = ErasedBody::new(&mut stored);
         let staged = self
             .stage_body(loc, old.size, class, fixed, &mut body)
@@ -77,7 +88,7 @@ impl ErasureSet {
             .next()
             .ok_or(Error::Damaged)?;
         extent.checksum.clone_from(&old.checksum);
-        // Keep the original MD5, which may be that of the plaintext.
+        // An empty extent gets the plain MD5 of no bytes, whereas the original may be encrypted.
         extent.md5 = old.md5;
         extent.salt = old.salt;
         Ok((content, extent))

@@ -16,8 +16,13 @@ pub fn md5_of(bytes: &[u8]) -> [u8; 16] {
 
 /// The running digests of one body.
 pub(crate) struct Digests {
-    md5: Md5Stream,
+    md5: Md5Source,
     crc: Crc,
+}
+
+enum Md5Source {
+    Known([u8; 16]),
+    Computed(Md5Stream),
 }
 
 impl Digests {
@@ -34,10 +39,10 @@ impl Digests {
         (md5.finalize(), crc.finalize())
     }
 
-    /// Starts the digests of a new body.
-    pub(crate) fn new(pool: &Md5Pool) -> Self {
+    /// Starts the digests of a new body. Computes no MD5 if it is `known`.
+    pub(crate) fn new(pool: &Md5Pool, known: Option<[u8; 16]>) -> Self {
         Self {
-            md5: pool.stream(),
+            md5: known.map_or_else(|| Md5Source::Computed(pool.stream()), Md5Source::Known),
             crc: Crc::new(CrcAlgorithm::Crc64Nvme),
         }
     }
@@ -52,7 +57,10 @@ impl Digests {
         for chunk in &chunks {
             self.crc.update(chunk);
         }
-        if self.md5.update(md5_input.unwrap_or(chunks)).await {
+        let Md5Source::Computed(md5) = &mut self.md5 else {
+            return Ok(());
+        };
+        if md5.update(md5_input.unwrap_or(chunks)).await {
             Ok(())
         } else {
             Err(Error::Unavailable(Cause::HashFailed))
@@ -61,7 +69,10 @@ impl Digests {
 
     /// Returns the final MD5 and CRC.
     pub(crate) async fn finish(self) -> Result<([u8; 16], u64), Error> {
-        let md5 = self.md5.finish().await;
+        let md5 = match self.md5 {
+            Md5Source::Known(md5) => Some(md5),
+            Md5Source::Computed(md5) => md5.finish().await,
+        };
         let md5 = md5.ok_or(Error::Unavailable(Cause::HashFailed))?;
         Ok((md5, self.crc.finalize()))
     }
@@ -78,7 +89,7 @@ mod tests {
             .collect();
         let expected = Digests::compute(&[Bytes::copy_from_slice(&body)], None);
         let pool = Md5Pool::new();
-        let mut digests = Digests::new(&pool);
+        let mut digests = Digests::new(&pool, None);
         for block in body.chunks(100_001) {
             let chunks = block.chunks(33_333).map(Bytes::copy_from_slice).collect();
             digests.update(chunks, None).await.unwrap();
@@ -87,7 +98,7 @@ mod tests {
         assert_eq!(md5_of(&[])[..4], [0xd4, 0x1d, 0x8c, 0xd9]);
         let a = Bytes::from_static(b"a");
         let b = Bytes::from_static(b"b");
-        let mut separate = Digests::new(&pool);
+        let mut separate = Digests::new(&pool, None);
         separate
             .update(vec![a.clone()], Some(vec![b.clone()]))
             .await
@@ -97,5 +108,8 @@ mod tests {
         let b = [b];
         assert_eq!((md5, crc), Digests::compute(&a, Some(&b)));
         assert_eq!((md5, crc), (md5_of(b"b"), Digests::compute(&a, None).1));
+        let mut known = Digests::new(&pool, Some([7; 16]));
+        known.update(a.to_vec(), None).await.unwrap();
+        assert_eq!(known.finish().await.unwrap(), ([7; 16], crc));
     }
 }

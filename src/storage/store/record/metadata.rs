@@ -125,7 +125,7 @@ pub struct Extent {
     pub data_location: DataLocation,
     /// CRC-64/NVME of the bytes, checked on every full read.
     pub crc: u64,
-    /// MD5 of the bytes.
+    /// The digest of its ETag, as stored: the MD5 of the bytes, unless they are encrypted.
     pub md5: [u8; 16],
     /// The part's checksum, if the upload requires one.
     pub checksum: Option<Checksum>,

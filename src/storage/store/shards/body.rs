@@ -24,6 +24,11 @@ pub trait Body: Send {
         None
     }
 
+    /// Returns the value to use as the MD5, unless the store must compute it.
+    fn known_md5(&self) -> Option<[u8; 16]> {
+        None
+    }
+
     /// Returns the data to hash for the ETag that has accumulated since the last call, or `None` to
     /// hash the output of [`next`](Self::next).
     fn take_md5_input(&mut self) -> Option<Vec<Bytes>> {
@@ -78,6 +83,7 @@ impl Body for Bytes {
 pub(crate) trait DynBody: Send {
     fn next(&mut self) -> BoxFuture<'_, Result<Option<Bytes>, Error>>;
     fn salt(&self) -> Option<Salt>;
+    fn known_md5(&self) -> Option<[u8; 16]>;
     fn take_md5_input(&mut self) -> Option<Vec<Bytes>>;
     fn etag(&self, md5: [u8; 16]) -> Etag;
     fn finished_at(&self) -> Option<Timestamp>;
@@ -122,6 +128,10 @@ impl<B: Body> DynBody for ErasedBody<'_, B> {
 
     fn salt(&self) -> Option<Salt> {
         self.body.salt()
+    }
+
+    fn known_md5(&self) -> Option<[u8; 16]> {
+        self.body.known_md5()
     }
 
     fn take_md5_input(&mut self) -> Option<Vec<Bytes>> {

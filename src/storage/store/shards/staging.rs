@@ -149,10 +149,10 @@ impl ErasureSet {
         expect_end(body, size, size).await?;
         let encoded = block.encode(&self.codec(geometry), key, 0);
         let chunks: Vec<Bytes> = encoded.data().collect();
-        let (md5, crc) = if size <= INLINE_MAX {
+        let (md5, crc) = if size <= INLINE_MAX && body.known_md5().is_none() {
             Digests::compute(&chunks, body.take_md5_input().as_deref())
         } else {
-            let mut digests = Digests::new(&self.md5);
+            let mut digests = Digests::new(&self.md5, body.known_md5());
             digests.update(chunks, body.take_md5_input()).await?;
             digests.finish().await?
         };
@@ -171,7 +171,7 @@ impl ErasureSet {
         let layout = Layout::new(geometry, extent.size);
         let codec = self.codec(geometry);
         let mut writers = ShardWriters::open(self, loc, extent, class).await?;
-        let mut digests = Digests::new(&self.md5);
+        let mut digests = Digests::new(&self.md5, body.known_md5());
         let mut remainder = Bytes::new();
         let mut slow = false;
         for stripe in 0..layout.stripes() {
