@@ -1,17 +1,21 @@
-//! `CopyObject` and `UploadPartCopy`, which stream the source into a new object or part.
+//! `CopyObject` and `UploadPartCopy`. They stream the source into a new object or part, unless an
+//! object can use the shards of its source.
 
 use auth::Action;
 use bytes::Bytes;
-use cluster_state::FormatLevel;
-use futures_util::StreamExt;
+use cluster_state::{Bucket, FormatLevel};
+use futures_util::{StreamExt, stream};
 use http::StatusCode;
 use http::header::HeaderName;
 use s3_types::{
-    ChecksumAlgorithm, Checksummer, CopyObject, CopySource, Directive, ObjectChecksum, S3Error,
-    UploadPartCopy,
+    ChecksumAlgorithm, Checksummer, CopyObject, CopySource, Directive, ErrorCode, ObjectChecksum,
+    S3Error, UploadPartCopy,
 };
-use store::{ObjectMetadata, PutParams, PutPartParams, Versioning};
-use types::{ByteRange, RecordHeader, VersionId};
+use store::{
+    Cause, CopyPath, ObjectMetadata, PutParams, PutPartParams, StoredVersion, Versioning,
+    WriteError,
+};
+use types::{ByteRange, DataLocation, RecordHeader, VersionId};
 
 use crate::early_response::EarlyResponse;
 use crate::error::{map_store_error, map_write_error};
@@ -28,79 +32,90 @@ use crate::object::{
 use crate::quota::WriteCharge;
 use crate::replication_status::{initial_status, with_status};
 use crate::request::S3Request;
-use crate::request::authorization::{VersionTarget, authorize_copied_tags, authorize_source_tags};
+use crate::request::authorization::{
+    Grant, VersionTarget, authorize_copied_tags, authorize_source_tags,
+};
 use crate::reserved_version;
 use crate::response::{ObjectBytes, S3Response};
-use crate::sse::{self, EncryptingBody, ObjectRef, SseMode};
+use crate::sse::{self, EncryptingBody, ObjectRef, SseMode, WrappingKey};
 use crate::versioning::store_versioning;
 
 const SOURCE_VERSION_ID: HeaderName = HeaderName::from_static("x-amz-copy-source-version-id");
 
-/// An opened copy source, whose first bytes have been read.
-struct SourceReader {
+/// What a copy takes from the version that it reads, apart from the data.
+struct Source {
+    /// Its metadata, with decrypted checksums.
     metadata: ObjectMetadata,
+    sse_mode: Option<SseMode>,
     /// Its version ID, if its bucket has ever been versioned.
     version: Option<VersionId>,
-    /// The range being read.
+    /// The range to copy.
     range: ByteRange,
     /// The MD5 of that range, if it is stored.
     md5: Option<[u8; 16]>,
-    bytes: ObjectBytes,
 }
 
-impl SourceReader {
-    /// Authorises and looks up the source, checks its preconditions, and starts reading the range
-    /// that `select_range` returns.
-    async fn open(
+impl Source {
+    async fn authorize(
         handler: &S3Handler,
         req: &S3Request,
         source: &CopySource,
-        select_range: impl Fn(&RecordHeader, Option<&SseMode>) -> Result<ByteRange, S3Error>,
-    ) -> Result<Self, S3Error> {
+    ) -> Result<Grant, S3Error> {
         let action = match source.version {
             None => Action::GetObject,
             Some(_) => Action::GetObjectVersion,
         };
-        let grant = req.authorize(
-            handler,
-            action,
-            VersionTarget::new(&source.bucket, &source.key, source.version),
-        );
-        let grant = grant.await?;
+        let target = VersionTarget::new(&source.bucket, &source.key, source.version);
+        req.authorize(handler, action, target).await
+    }
+
+    /// Looks up the source, decrypts its data key and checks its preconditions.
+    async fn find(
+        handler: &S3Handler,
+        req: &S3Request,
+        source: &CopySource,
+        grant: &Grant,
+        select_range: impl Fn(&RecordHeader, Option<&SseMode>) -> Result<ByteRange, S3Error>,
+    ) -> Result<(Self, StoredVersion), S3Error> {
         let bucket = req.bucket(&source.bucket)?;
         let versioned = bucket.versioning != cluster_state::Versioning::Off;
-        let mut starter = ReadStarter::default();
-        loop {
-            let found = handler
-                .store
-                .find(bucket.id(), &source.key, source.version)
-                .await;
-            let found = found.map_err(|error| map_source_error(&error, source))?;
-            grant.recheck_version(&req.ctx, source.version, &found)?;
-            let header = found.header;
-            let mut metadata = found.metadata.clone();
-            let object_ref = ObjectRef::new(bucket.id(), &source.key);
-            let target = sse::SseTarget::CopySource;
-            let sse_mode = sse::for_existing(handler, object_ref, req, target, &metadata).await?;
-            let sse_mode = sse_mode.as_ref();
-            sse::decrypt_checksums(sse_mode, &mut metadata.checksums)?;
-            let etag = sse::decrypt_etag(handler, bucket.id(), source.key.as_str(), header.etag);
-            let etag = etag.to_string();
-            source
-                .conditions
-                .check_copy_source(&etag, header.modified)?;
-            let range = select_range(&header, sse_mode)?;
-            let md5 = sse::stored_md5(handler, object_ref, &found, range);
-            if let Some(bytes) = starter.try_start(found, range, sse_mode).await? {
-                return Ok(Self {
-                    metadata,
-                    version: versioned.then_some(header.version),
-                    range,
-                    md5,
-                    bytes,
-                });
-            }
-        }
+        let found = handler
+            .store
+            .find(bucket.id(), &source.key, source.version)
+            .await;
+        let found = found.map_err(|error| map_source_error(&error, source))?;
+        grant.recheck_version(&req.ctx, source.version, &found)?;
+        let header = found.header;
+        let mut metadata = found.metadata.clone();
+        let object_ref = ObjectRef::new(bucket.id(), &source.key);
+        let target = sse::SseTarget::CopySource;
+        let sse_mode = sse::for_existing(handler, object_ref, req, target, &metadata).await?;
+        sse::decrypt_checksums(sse_mode.as_ref(), &mut metadata.checksums)?;
+        let etag = sse::decrypt_etag(handler, bucket.id(), source.key.as_str(), header.etag);
+        let etag = etag.to_string();
+        source
+            .conditions
+            .check_copy_source(&etag, header.modified)?;
+        let range = select_range(&header, sse_mode.as_ref())?;
+        let source = Self {
+            metadata,
+            sse_mode,
+            version: versioned.then_some(header.version),
+            range,
+            md5: sse::stored_md5(handler, object_ref, &found, range),
+        };
+        Ok((source, found))
+    }
+
+    /// Reads the first bytes. Returns `None` if the lookup must be repeated.
+    async fn start(
+        &self,
+        starter: &mut ReadStarter<'_>,
+        found: StoredVersion,
+    ) -> Result<Option<ObjectBytes>, S3Error> {
+        starter
+            .try_start(found, self.range, self.sse_mode.as_ref())
+            .await
     }
 }
 
@@ -155,16 +170,13 @@ impl store::Body for CopyBody {
     }
 }
 
-/// Builds the copy's body, applying the metadata and tagging directives and deciding whether to
-/// recompute the checksum. The lock, the ACL and unknown metadata sections describe the source
-/// version and are not copied.
-fn copy_body(
+/// Builds the copy's metadata, applying the metadata and tagging directives. Also returns the
+/// checksum to compute, unless the source's is kept. The lock, the ACL and unknown metadata sections
+/// describe the source version and are not copied.
+fn copy_metadata(
     op: &CopyObject,
-    bytes: ObjectBytes,
-    md5: Option<[u8; 16]>,
     source: ObjectMetadata,
-    early: EarlyResponse,
-) -> CopyBody {
+) -> (ObjectMetadata, Option<ChecksumAlgorithm>) {
     let requested = new_metadata(op.new.clone());
     let (headers, user) = match op.metadata {
         Directive::Copy => {
@@ -182,32 +194,26 @@ fn copy_body(
         Directive::Copy => source.tags,
         Directive::Replace => requested.tags,
     };
+    let mut checksums = source.checksums;
     // The copy has no parts, so a composite checksum is recomputed as a full-object one.
-    let composite = source.checksums.iter().find(|sum| sum.composite.is_some());
-    let recompute = op.checksum.map(|spec| spec.algorithm);
-    let recompute = recompute.or_else(|| composite.map(|sum| from_stored_kind(sum.kind)));
-    let recompute = recompute.or(source
-        .checksums
-        .is_empty()
-        .then_some(ChecksumAlgorithm::DEFAULT));
-    let checksums = match recompute {
-        Some(_) => Vec::new(),
-        None => source.checksums,
-    };
-    CopyBody {
-        bytes,
-        md5,
-        early,
-        checksummer: recompute.map(Checksummer::new),
-        metadata: ObjectMetadata {
-            headers,
-            user,
-            tags,
-            checksums,
-            lock: requested.lock,
-            ..ObjectMetadata::default()
-        },
+    let composite = checksums.iter().find(|sum| sum.composite.is_some());
+    let algorithm = op.checksum.map(|spec| spec.algorithm);
+    let algorithm = algorithm.or_else(|| composite.map(|sum| from_stored_kind(sum.kind)));
+    if let Some(algorithm) = algorithm {
+        checksums.retain(|sum| sum.composite.is_none() && from_stored_kind(sum.kind) == algorithm);
     }
+    let recompute = checksums
+        .is_empty()
+        .then(|| algorithm.unwrap_or(ChecksumAlgorithm::DEFAULT));
+    let metadata = ObjectMetadata {
+        headers,
+        user,
+        tags,
+        checksums,
+        lock: requested.lock,
+        ..ObjectMetadata::default()
+    };
+    (metadata, recompute)
 }
 
 /// Returns the range of the entire source.
@@ -258,67 +264,170 @@ pub(crate) async fn object(
             sse::is_changed_by_copy(handler, &bucket, req, sse_mode),
         )
     };
-    let source = SourceReader::open(handler, req, &op.source, select_range).await?;
-    let _guard = handler.store.start_bucket_write(bucket.id());
-    handler.check_bucket_writable(&op.bucket, bucket.id())?;
-    let mut body = copy_body(op, source.bytes, source.md5, source.metadata, early.clone());
-    body.metadata.is_public = req.sets_public_acl;
-    if op.tagging == Directive::Copy && !body.metadata.tags.is_empty() {
-        authorize_source_tags(req, &op.source, &body.metadata.tags)?;
-        Box::pin(authorize_copied_tags(handler, req, op, &body.metadata.tags)).await?;
+    let grant = Source::authorize(handler, req, &op.source).await?;
+    let mut starter = ReadStarter::default();
+    let mut may_use_shards = req.state.format_level >= FormatLevel::V10;
+    loop {
+        let (mut source, found) =
+            Source::find(handler, req, &op.source, &grant, select_range).await?;
+        let _guard = handler.store.start_bucket_write(bucket.id());
+        handler.check_bucket_writable(&op.bucket, bucket.id())?;
+        let (mut metadata, recompute) = copy_metadata(op, std::mem::take(&mut source.metadata));
+        metadata.is_public = req.sets_public_acl;
+        if op.tagging == Directive::Copy && !metadata.tags.is_empty() {
+            authorize_source_tags(req, &op.source, &metadata.tags)?;
+            Box::pin(authorize_copied_tags(handler, req, op, &metadata.tags)).await?;
+        }
+        let copy = ObjectCopy {
+            handler,
+            op,
+            req,
+            bucket: &bucket,
+            early: &early,
+            source,
+            metadata,
+            recompute,
+            wrapping_key: WrappingKey::select(handler, &bucket, req).await?,
+        };
+        let replaces_source = found.is_replaced_by(bucket.id(), &op.key, versioning);
+        if std::mem::take(&mut may_use_shards) && !copy.needs_plaintext(&found, replaces_source) {
+            if let Some(response) = copy.write(CopyData::Shards(&found)).await? {
+                return Ok(response);
+            }
+            if replaces_source {
+                // The object may have been overwritten, which the copy should not undo.
+                continue;
+            }
+        }
+        if let Some(bytes) = copy.source.start(&mut starter, found).await? {
+            let response = copy.write(CopyData::Stream(bytes)).await?;
+            return response.ok_or_else(|| ErrorCode::InternalError.into());
+        }
     }
-    let object_ref = ObjectRef::new(bucket.id(), &op.key);
-    let tags = body.metadata.tags.clone();
-    let mut sse_mode =
-        sse::for_new_object(handler, &bucket, &op.key, req, &mut body.metadata).await?;
-    early.set_headers(copy_response(
-        String::new(),
-        source.version,
-        sse_mode.as_ref(),
-    ));
-    let plain_size = source.range.len();
-    let charge = estimate_charge(&op.key, plain_size, &body.metadata);
-    let mut body = EncryptingBody::new(
-        handler,
-        object_ref,
-        sse_mode.as_mut(),
-        body,
-        0,
-        plain_size,
-        false,
-    )?;
-    let put = PutParams {
-        versioning,
-        preconditions: preconditions(handler, object_ref, &op.conditions)?,
-        size: body.size(),
-        class: op.new.storage_class,
-        now: req.now,
-        context: Some(req.event_context()),
-    };
-    let reservation = handler
-        .reserve_quota(&bucket, &op.key, req, WriteCharge::Version(charge))
-        .await?;
-    check_preconditions(handler, object_ref, &put.preconditions).await?;
-    let reservation = reservation.start_write(req.body_complete());
-    let written = handler
-        .store
-        .put(bucket.id(), &op.key, &put, &mut body)
-        .await;
-    reservation.finish(written.is_ok());
-    let mut written = written.map_err(map_write_error)?;
-    body.rewrap_if_outdated(written.version).await?;
-    let modified = store::Body::finished_at(&body).unwrap_or(req.now);
-    let sse_mode = sse_mode.as_ref();
-    sse::decrypt_checksums(sse_mode, &mut written.checksums)?;
-    let checksum = written.checksums.iter().find_map(from_stored_checksum);
-    let etag = sse::decrypt_etag(handler, bucket.id(), op.key.as_str(), written.etag);
-    let document = s3_types::copy_object_result(etag, modified, checksum.as_ref());
-    let response = copy_response(document, source.version, sse_mode);
-    let expiration = expiration_of(handler, &bucket, &op.key, plain_size, &tags, modified);
-    let status = initial_status(req, &bucket, &op.key, &tags);
-    let response = with_status(with_expiration(response, expiration), status);
-    let versioned = bucket.versioning != cluster_state::Versioning::Off;
-    Ok(with_version(response, versioned, written.version))
+}
+
+/// Where the data of a new object comes from.
+enum CopyData<'a> {
+    /// The stored bytes of this version.
+    Shards(&'a StoredVersion),
+    /// The source's plaintext.
+    Stream(ObjectBytes),
+}
+
+/// An authorized `CopyObject` request whose source has been found.
+struct ObjectCopy<'a> {
+    handler: &'a S3Handler,
+    op: &'a CopyObject,
+    req: &'a S3Request,
+    bucket: &'a Bucket,
+    early: &'a EarlyResponse,
+    source: Source,
+    /// The metadata of the copy, without its envelope.
+    metadata: ObjectMetadata,
+    /// The checksum to compute, if the source lacks it.
+    recompute: Option<ChecksumAlgorithm>,
+    wrapping_key: Option<WrappingKey>,
+}
+
+impl ObjectCopy<'_> {
+    /// Returns whether the request itself rules out the source's shards. The store has further
+    /// conditions.
+    fn needs_plaintext(&self, found: &StoredVersion, replaces_source: bool) -> bool {
+        let target = self.wrapping_key.as_ref();
+        found.header.location != DataLocation::File
+            || self.recompute.is_some()
+            || !sse::may_keep_data_key(&found.metadata, target, self.req, replaces_source)
+    }
+
+    /// Writes the object. Returns `None` if the store cannot use the source's shards.
+    async fn write(&self, data: CopyData<'_>) -> Result<Option<S3Response>, S3Error> {
+        let Self {
+            handler,
+            op,
+            req,
+            bucket,
+            ref source,
+            ..
+        } = *self;
+        let (bytes, shards) = match data {
+            CopyData::Shards(found) => (stream::empty().boxed(), Some(found)),
+            CopyData::Stream(bytes) => (bytes, None),
+        };
+        let object_ref = ObjectRef::new(bucket.id(), &op.key);
+        let mut metadata = self.metadata.clone();
+        let kept_key = shards.and(source.sse_mode.as_ref()).map(SseMode::data_key);
+        let wrap = |key: &WrappingKey| key.wrap(handler, object_ref, req, kept_key, &mut metadata);
+        let mut sse_mode = self.wrapping_key.as_ref().map(wrap).transpose()?;
+        self.early.set_headers(copy_response(
+            String::new(),
+            source.version,
+            sse_mode.as_ref(),
+        ));
+        let plain_size = source.range.len();
+        let charge = estimate_charge(&op.key, plain_size, &metadata);
+        let body = CopyBody {
+            bytes,
+            md5: source.md5,
+            early: self.early.clone(),
+            checksummer: self.recompute.map(Checksummer::new),
+            metadata,
+        };
+        let mut body = EncryptingBody::new(
+            handler,
+            object_ref,
+            sse_mode.as_mut(),
+            body,
+            0,
+            plain_size,
+            false,
+        )?;
+        let put = PutParams {
+            versioning: store_versioning(bucket, &op.key),
+            preconditions: preconditions(handler, object_ref, &op.conditions)?,
+            size: body.size(),
+            class: op.new.storage_class,
+            now: req.now,
+            context: Some(req.event_context()),
+        };
+        let reservation = handler
+            .reserve_quota(bucket, &op.key, req, WriteCharge::Version(charge))
+            .await?;
+        check_preconditions(handler, object_ref, &put.preconditions).await?;
+        let reservation = reservation.start_write(req.body_complete());
+        let store = &handler.store;
+        let written = match shards {
+            Some(found) => {
+                store
+                    .copy(found, bucket.id(), &op.key, &put, &mut body)
+                    .await
+            }
+            None => store.put(bucket.id(), &op.key, &put, &mut body).await,
+        };
+        reservation.finish(written.is_ok());
+        let mut written = match written {
+            Err(WriteError::Store(store::Error::Unavailable(Cause::ShardsNotReusable))) => {
+                return Ok(None);
+            }
+            written => written.map_err(map_write_error)?,
+        };
+        if shards.is_none() {
+            store.counters().count_copy(CopyPath::Streamed);
+        }
+        body.rewrap_if_outdated(written.version).await?;
+        let modified = store::Body::finished_at(&body).unwrap_or(req.now);
+        let sse_mode = sse_mode.as_ref();
+        sse::decrypt_checksums(sse_mode, &mut written.checksums)?;
+        let checksum = written.checksums.iter().find_map(from_stored_checksum);
+        let etag = sse::decrypt_etag(handler, bucket.id(), op.key.as_str(), written.etag);
+        let document = s3_types::copy_object_result(etag, modified, checksum.as_ref());
+        let response = copy_response(document, source.version, sse_mode);
+        let tags = &self.metadata.tags;
+        let expiration = expiration_of(handler, bucket, &op.key, plain_size, tags, modified);
+        let status = initial_status(req, bucket, &op.key, tags);
+        let response = with_status(with_expiration(response, expiration), status);
+        let versioned = bucket.versioning != cluster_state::Versioning::Off;
+        Ok(Some(with_version(response, versioned, written.version)))
+    }
 }
 
 /// Returns the source range that becomes the part.
@@ -344,7 +453,14 @@ pub(crate) async fn part(
     let (id, upload) = find_upload(handler, bucket, &op.key, &op.upload_id).await?;
     let number = to_part_number(op.part_number)?;
     let select_range = |source: &RecordHeader, _: Option<&SseMode>| part_range(op, source.size);
-    let source = SourceReader::open(handler, req, &op.source, select_range).await?;
+    let grant = Source::authorize(handler, req, &op.source).await?;
+    let mut starter = ReadStarter::default();
+    let (source, bytes) = loop {
+        let (source, found) = Source::find(handler, req, &op.source, &grant, select_range).await?;
+        if let Some(bytes) = source.start(&mut starter, found).await? {
+            break (source, bytes);
+        }
+    };
     let object_ref = ObjectRef::new(bucket, &op.key);
     let mut sse_mode = upload_sse(handler, object_ref, req, &upload).await?;
     early.set_headers(copy_response(
@@ -353,7 +469,7 @@ pub(crate) async fn part(
         sse_mode.as_ref(),
     ));
     let body = CopyBody {
-        bytes: source.bytes,
+        bytes,
         md5: source.md5,
         early,
         checksummer: Some(Checksummer::new(part_algorithm(&upload))),
@@ -409,7 +525,7 @@ fn copy_response(
 #[cfg(test)]
 mod tests {
     use http::{HeaderMap, HeaderValue, Method};
-    use s3_types::{Domains, ErrorCode, Op};
+    use s3_types::{Domains, Op};
 
     use super::*;
 

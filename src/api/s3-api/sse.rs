@@ -149,6 +149,55 @@ fn split_salts(bytes: &[u8; 32]) -> Salts {
     [0, 16].map(|from| std::array::from_fn(|i| bytes[from + i]))
 }
 
+/// The key that wraps the data key of a new object.
+pub(crate) struct WrappingKey {
+    kind: EnvelopeKind,
+    key: KeyEncryptionKey,
+}
+
+impl WrappingKey {
+    /// Returns `None` if neither the request, the bucket nor the server requires encryption.
+    pub(crate) async fn select(
+        handler: &S3Handler,
+        bucket: &Bucket,
+        req: &S3Request,
+    ) -> Result<Option<Self>, S3Error> {
+        let customer = req.keys.object.as_ref();
+        let (kind, key) = match (customer, effective_encryption(handler, bucket, req)) {
+            (Some(customer), _) => (
+                EnvelopeKind::SseC,
+                KeyEncryptionKey::new(*customer.reveal()),
+            ),
+            (None, Some(encryption)) => bucket_key(handler, req, bucket.id(), encryption).await?,
+            (None, None) => return Ok(None),
+        };
+        Ok(Some(Self { kind, key }))
+    }
+
+    /// Puts the envelope of an object in `metadata`. Generates its data key, unless one is `kept`.
+    pub(crate) fn wrap(
+        &self,
+        handler: &S3Handler,
+        object: ObjectRef<'_>,
+        req: &S3Request,
+        kept: Option<&DataKey>,
+        metadata: &mut ObjectMetadata,
+    ) -> Result<SseMode, S3Error> {
+        let ObjectRef { bucket, key } = object;
+        let context = metadata.encryption_context(handler.store.deployment(), bucket, key);
+        let mut entropy = Zeroizing::new([[0; 32]; 3]);
+        fill_random(entropy.as_flattened_mut())?;
+        let [data_key, salt, salts] = &*entropy;
+        let data_key = kept.cloned().unwrap_or_else(|| DataKey::new(data_key));
+        let envelope = Envelope::wrap_key(self.kind.clone(), &self.key, &context, &data_key, *salt);
+        metadata.envelope = Some(envelope.to_bytes());
+        let mut sse_mode = SseMode::new(data_key, envelope.kind(), req.keys.object.as_ref());
+        sse_mode.new_envelope = Some(envelope);
+        sse_mode.salts = Some(split_salts(salts));
+        Ok(sse_mode)
+    }
+}
+
 /// Generates the data key of a new object and puts its envelope in `metadata`. Returns `None` if
 /// neither the request, the bucket nor the server requires encryption.
 pub(crate) async fn for_new_object(
@@ -158,26 +207,35 @@ pub(crate) async fn for_new_object(
     req: &S3Request,
     metadata: &mut ObjectMetadata,
 ) -> Result<Option<SseMode>, S3Error> {
-    let customer = req.keys.object.as_ref();
-    let (kind, wrapping_key) = match (customer, effective_encryption(handler, bucket, req)) {
-        (Some(customer), _) => (
-            EnvelopeKind::SseC,
-            KeyEncryptionKey::new(*customer.reveal()),
-        ),
-        (None, Some(encryption)) => bucket_key(handler, req, bucket.id(), encryption).await?,
-        (None, None) => return Ok(None),
+    let object = ObjectRef::new(bucket.id(), key);
+    let wrapping_key = WrappingKey::select(handler, bucket, req).await?;
+    let wrap = |key: WrappingKey| key.wrap(handler, object, req, None, metadata);
+    wrapping_key.map(wrap).transpose()
+}
+
+/// Returns whether a copy may keep the stored bytes and the data key of its source.
+///
+/// A data key never passes between a client's key and a master key. Two versions share one only
+/// under the same key, so that withdrawing a key still makes all of its data unreadable. A copy that
+/// `replaces_source` may change the key, like a re-wrap.
+pub(crate) fn may_keep_data_key(
+    source: &ObjectMetadata,
+    target: Option<&WrappingKey>,
+    req: &S3Request,
+    replaces_source: bool,
+) -> bool {
+    let (Some(kind), Some(target)) = (envelope_kind(source), target) else {
+        return source.envelope.is_none() && target.is_none();
     };
-    let context = metadata.encryption_context(handler.store.deployment(), bucket.id(), key);
-    let mut entropy = Zeroizing::new([[0; 32]; 3]);
-    fill_random(entropy.as_flattened_mut())?;
-    let [data_key, salt, salts] = &*entropy;
-    let data_key = DataKey::new(data_key);
-    let envelope = Envelope::wrap_key(kind, &wrapping_key, &context, &data_key, *salt);
-    metadata.envelope = Some(envelope.to_bytes());
-    let mut sse_mode = SseMode::new(data_key, envelope.kind(), customer);
-    sse_mode.new_envelope = Some(envelope);
-    sse_mode.salts = Some(split_salts(salts));
-    Ok(Some(sse_mode))
+    let is_same_key = match (kind.key(), target.kind.key()) {
+        (Some(old), Some(new)) => old.master_path() == new.master_path(),
+        (None, None) => {
+            let [old, new] = [&req.keys.source, &req.keys.object].map(Option::as_ref);
+            old.map(CustomerKey::reveal) == new.map(CustomerKey::reveal)
+        }
+        _ => return false,
+    };
+    is_same_key || replaces_source
 }
 
 /// Returns the SSE-S3 or SSE-KMS setting of the request, else the bucket, else the server.

@@ -441,6 +441,7 @@ impl MonitoredNode for LocalNode {
             guardrails: self.iam.guardrails(),
             lock_denials: self.store.counters().lock_denials(),
             governance_bypasses: self.store.counters().governance_bypasses(),
+            copies: store::CopyPath::ALL.map(|path| self.store.counters().copies(path)),
             is_leader: self.cluster_state.is_leader(),
             staleness_secs: self.cluster_state.staleness().as_secs(),
             setup_failed,

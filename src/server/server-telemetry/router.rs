@@ -300,6 +300,7 @@ mod tests {
 
                 lock_denials: 0,
                 governance_bypasses: 0,
+                copies: Default::default(),
                 guardrails: iam::Guardrails::default(),
                 layout: crate::metrics::LayoutSnapshot::default(),
                 keys: kms::KeySourceHealth::default(),

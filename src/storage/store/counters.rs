@@ -39,6 +39,28 @@ pub struct LifecycleStats {
     pub scans: u64,
 }
 
+/// How a copy of an object obtained its data.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum CopyPath {
+    /// It took over the shard files of the version that it replaced.
+    InPlace,
+    /// It read and encoded the data.
+    Streamed,
+}
+
+impl CopyPath {
+    /// All paths.
+    pub const ALL: [Self; 2] = [Self::InPlace, Self::Streamed];
+
+    /// Returns the value of the metric's label.
+    pub fn as_str(self) -> &'static str {
+        match self {
+            Self::InPlace => "in_place",
+            Self::Streamed => "streamed",
+        }
+    }
+}
+
 /// Cumulative counters since the store was created.
 #[derive(Default)]
 pub struct Counters {
@@ -57,6 +79,7 @@ pub struct Counters {
     damage_changes: AtomicU64,
     lock_denials: AtomicU64,
     governance_bypasses: AtomicU64,
+    copies: [AtomicU64; CopyPath::ALL.len()],
     lifecycle: Mutex<LifecycleStats>,
     unreported_moves: Mutex<RelocationStats>,
 }
@@ -156,6 +179,16 @@ impl Counters {
 
     pub(crate) fn count_governance_bypass(&self) {
         self.governance_bypasses.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Objects that this process has copied on one path.
+    pub fn copies(&self, path: CopyPath) -> u64 {
+        self.copies[path as usize].load(Ordering::Relaxed)
+    }
+
+    /// Records a finished copy. [`Store::copy`](crate::Store::copy) does this itself.
+    pub fn count_copy(&self, path: CopyPath) {
+        self.copies[path as usize].fetch_add(1, Ordering::Relaxed);
     }
 
     /// Returns the counters of lifecycle rules.

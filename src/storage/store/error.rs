@@ -200,6 +200,9 @@ pub enum Cause {
         "this version was removed after the request was signed: send it again if its source still has it"
     )]
     RemovedAfterSigning,
+    /// A copy cannot use the shards of its source, and must encode the data. It was not sequenced.
+    #[error("the shards of the source cannot be used for the copy")]
+    ShardsNotReusable,
 }
 
 impl From<NameError> for Error {

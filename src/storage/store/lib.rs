@@ -95,7 +95,7 @@ mod store;
 mod transfer;
 
 pub use commit::upload::Upload;
-pub use counters::{Counters, HealEvent, HealObserver, LifecycleStats};
+pub use counters::{CopyPath, Counters, HealEvent, HealObserver, LifecycleStats};
 pub use drive::InlineFrames;
 pub use encoding::digest::md5_of;
 pub use error::{Cause, Error, WriteError};

@@ -538,6 +538,7 @@ impl<'a> SetUploads<'a> {
             etag: params.etag,
             frames: None,
             ready: DriveMask::all(self.set.len()),
+            reuses_files: false,
             may_commit: false.into(),
         };
         let object_guard = self

@@ -6,5 +6,5 @@ mod gaps;
 pub(crate) mod get;
 pub(crate) mod history;
 pub(crate) mod lock;
-mod put;
+pub(crate) mod put;
 pub(crate) mod revision;

@@ -2,6 +2,7 @@
 //!
 //! The submodules route each operation to its set and leaseholder.
 
+mod copy;
 pub(crate) mod drain;
 pub(crate) mod drives;
 pub(crate) mod expirer;
@@ -45,16 +46,17 @@ use crate::protocol::messages::{ForwardedResponse, KeyOp, StagedVersion};
 use crate::protocol::preconditions::Preconditions;
 use crate::protocol::queue::EventContext;
 use crate::protocol::write::{
-    DeleteOutput, DeleteParams, MetadataUpdate, PutOutput, PutParams, RetentionChange, WriteParams,
+    DeleteOutput, DeleteParams, MetadataUpdate, PutOutput, PutParams, RetentionChange, StagedData,
+    WriteParams,
 };
 use crate::queue::DurableQueue;
 use crate::record::location::{KeyLocation, locate_record};
 use crate::record::metadata::ObjectMetadata;
-use crate::set::BufferBudget;
 use crate::set::backlog::Backlog;
 use crate::set::key_locks::KeyLocks;
 use crate::set::namespace::SharedResources;
 use crate::set::services::StoreServices;
+use crate::set::{BufferBudget, ErasureSet};
 use crate::shards::body::{Body, DynBody, ErasedBody};
 use crate::shards::inline::KeyRef;
 use crate::shards::stream::StoredVersion;
@@ -312,27 +314,41 @@ impl Store {
             let (content, metadata) = set
                 .stage_body(&loc, put.size, put.class, None, body)
                 .await?;
-            let staged = UnstageGuard::for_staged(&set, &content, &metadata);
-            let change = WriteParams {
-                versioning: put.versioning,
-                preconditions: &put.preconditions,
-                etag: content.etag,
-                class: put.class,
-                now: body.finished_at().unwrap_or(put.now),
-                metadata: &metadata,
-                context: put.context.as_ref(),
-                reserved_version: body.reserved_version(),
-            };
-            if let Some(_permit) = self.try_local_write(&set, loc.slot) {
-                let result = set.commit_version(&loc, &change, &content).await;
-                if set.is_final_result(loc.slot, &result) {
-                    return result;
-                }
-            }
-            let op = KeyOp::Put(StagedVersion::new(&change, &content));
-            let response = staged.hand_over(self.dispatch(&set, &loc, op)).await?;
-            response.into_put_output()
+            self.commit_put(&set, &loc, put, &content, &metadata, body)
+                .await
         })
+    }
+
+    /// Commits the data of a finished `body`, locally or on the key's leaseholder.
+    async fn commit_put(
+        &self,
+        set: &Arc<ErasureSet>,
+        loc: &KeyLocation,
+        put: &PutParams,
+        content: &StagedData,
+        metadata: &ObjectMetadata,
+        body: &mut dyn DynBody,
+    ) -> Result<PutOutput, Error> {
+        let staged = UnstageGuard::for_staged(set, content, metadata);
+        let change = WriteParams {
+            versioning: put.versioning,
+            preconditions: &put.preconditions,
+            etag: content.etag,
+            class: put.class,
+            now: body.finished_at().unwrap_or(put.now),
+            metadata,
+            context: put.context.as_ref(),
+            reserved_version: body.reserved_version(),
+        };
+        if let Some(_permit) = self.try_local_write(set, loc.slot) {
+            let result = set.commit_version(loc, &change, content).await;
+            if set.is_final_result(loc.slot, &result) {
+                return result;
+            }
+        }
+        let op = KeyOp::Put(StagedVersion::new(&change, content));
+        let response = staged.hand_over(self.dispatch(set, loc, op)).await?;
+        response.into_put_output()
     }
 
     /// Looks up a version of an object, or the current one if `version` is `None`.

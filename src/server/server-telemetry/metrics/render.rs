@@ -102,6 +102,7 @@ fn write_section(page: &mut Page, section: Section, metrics: &Metrics, snapshot:
             queue::write(page, &snapshot.queue);
             drives(page, snapshot);
             object_lock(page, snapshot);
+            copies(page, snapshot);
             replication::write(page, &snapshot.replication, None);
             replication::write_sites(page, &snapshot.sites);
             upload_memory(page, snapshot.upload_memory);
@@ -215,6 +216,13 @@ fn gossip(page: &mut Page, snapshot: &MetricsSnapshot) {
     let name = "sarsen_gossip_rejected_total";
     let help = "Gossip messages rejected as malformed, too large or from an unknown node.";
     page.counter(name, help, snapshot.gossip_rejected);
+}
+
+fn copies(page: &mut Page, snapshot: &MetricsSnapshot) {
+    let counts = store::CopyPath::ALL.iter().zip(snapshot.copies);
+    let samples = counts.map(|(path, count)| sample(&[("path", path.as_str())], count as f64));
+    let help = "Successful CopyObject requests, by how they obtained their data.";
+    page.family("sarsen_copies_total", COUNTER, help, samples);
 }
 
 fn lifecycle(page: &mut Page, stats: &store::LifecycleStats) {

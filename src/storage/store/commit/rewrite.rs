@@ -424,7 +424,10 @@ impl ErasureSet {
         let all = DriveMask::all(self.len());
         let present = match header.location {
             DataLocation::Inline => DriveMask::NONE,
-            DataLocation::File => self.drives_with_file(&key_ref, update, metadata).await,
+            DataLocation::File => {
+                self.drives_with_file(&key_ref, metadata, update.write_quorum())
+                    .await
+            }
             // The record has no files, or drives accept it without them.
             DataLocation::None | DataLocation::Parts => all,
         };
@@ -444,13 +447,13 @@ impl ErasureSet {
         Ok(payload)
     }
 
-    /// Returns the drives that have their shard file. Once W are found, waits only briefly for the
-    /// rest.
-    async fn drives_with_file(
+    /// Returns the drives that have their shard file. Once `needed` are found, waits only briefly
+    /// for the rest.
+    pub(crate) async fn drives_with_file(
         self: &Arc<Self>,
         key_ref: &KeyRef,
-        header: &RecordHeader,
         metadata: &ObjectMetadata,
+        needed: usize,
     ) -> DriveMask {
         let Some(extent) = metadata.extents.first() else {
             return DriveMask::NONE;
@@ -462,7 +465,7 @@ impl ErasureSet {
         let mut responses: FuturesUnordered<_> = (0..self.len()).map(check).collect();
         let mut present = DriveMask::NONE;
         loop {
-            let response = if present.len() < header.write_quorum() {
+            let response = if present.len() < needed {
                 responses.next().await
             } else {
                 let next = tokio::time::timeout(self.hedge.delay(), responses.next());

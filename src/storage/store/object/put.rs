@@ -5,12 +5,13 @@ use std::sync::atomic::Ordering;
 
 use drive::{KeySpace, Record};
 use futures_util::future::BoxFuture;
-use quorum::{ProtocolRule, is_rule_disabled};
+use quorum::{DriveMask, ProtocolRule, is_rule_disabled};
 use types::{DataId, DataLocation, RecordHeader, RecordKind, SequenceNumber, VersionId, WriteSet};
 
 use crate::commit::CommitPayload;
 use crate::commit::enqueue::{ChangeSource, EntrySource};
-use crate::error::Error;
+use crate::commit::rewrite::reusing_files;
+use crate::error::{Cause, Error};
 use crate::object::foreign::{place_reserved_version, place_version};
 use crate::protocol::preconditions::Preconditions;
 use crate::protocol::queue::{ChangeKind, CurrentVersion};
@@ -20,7 +21,11 @@ use crate::record::metadata::{Extent, ObjectMetadata};
 use crate::set::ErasureSet;
 use crate::set::key_locks::KeyGuard;
 use crate::set::leaseholder::{LEASE_LOST, Lease};
+use crate::shards::inline::KeyRef;
 use crate::shards::unstage::{UnstageGuard, may_have_been_sent};
+
+/// The error of a copy that must read and encode its data instead.
+pub(crate) const NOT_REUSABLE: Error = Error::Unavailable(Cause::ShardsNotReusable);
 
 impl ErasureSet {
     /// Locks the key, checks the preconditions and commits a new version.
@@ -89,6 +94,11 @@ impl ErasureSet {
             Some(id) => place_reserved_version(&mut header, id, history.as_ref())?,
             None => place_version(&mut header, change.preconditions, history.as_ref())?,
         }
+        let mut ready = content.ready;
+        if content.reuses_files {
+            ready = Box::pin(self.check_reusable(loc, &guard, lease, &change)).await?;
+            header = reusing_files(&header);
+        }
         let record = Arc::new(Record {
             header,
             files: change.metadata.files().collect(),
@@ -98,7 +108,7 @@ impl ErasureSet {
             record_key: Arc::clone(record_key),
             record,
             inline: self.frames_by_drive(&header, content.frames.as_ref()),
-            ready: content.ready,
+            ready,
         };
         let lease = if is_rule_disabled(ProtocolRule::DecideAndCommitInOneLease) {
             self.leaseholder.lease(loc.slot)?
@@ -114,6 +124,48 @@ impl ErasureSet {
             seq: header.seq,
             checksums: change.metadata.checksums.clone(),
         })
+    }
+
+    /// Returns the drives that have the shard file which a write takes over from the null version.
+    /// They must be as many as a new write needs.
+    ///
+    /// This must be the write's last recovery read. A later one could complete an interrupted
+    /// overwrite, whose commit lets the drives delete the file.
+    async fn check_reusable(
+        self: &Arc<Self>,
+        loc: &KeyLocation,
+        guard: &KeyGuard,
+        lease: Lease,
+        change: &WriteParams<'_>,
+    ) -> Result<DriveMask, Error> {
+        // Drives look for other references to a file only among the records of the same version.
+        if change.versioning == Versioning::Enabled || self.unhealed.is_unrepaired(&loc.record_key)
+        {
+            return Err(NOT_REUSABLE);
+        }
+        let null = Some(VersionId::Null);
+        let recovered = self.recover_requested(guard, loc, null).await?;
+        if recovered.lease.epoch != lease.epoch {
+            return Err(LEASE_LOST);
+        }
+        recovered.require_proof().map_err(|_| NOT_REUSABLE)?;
+        let replaced = recovered.history.current().ok_or(NOT_REUSABLE)?.header;
+        if replaced.location != DataLocation::File
+            || !change.metadata.files().eq([replaced.data_id])
+        {
+            return Err(NOT_REUSABLE);
+        }
+        let key_ref = KeyRef {
+            record_key: Arc::clone(&loc.record_key),
+            slot: loc.slot,
+        };
+        let needed = self.shard_quorum(replaced.geometry, change.class);
+        let present = self
+            .drives_with_file(&key_ref, change.metadata, needed)
+            .await;
+        (present.len() >= needed)
+            .then_some(present)
+            .ok_or(NOT_REUSABLE)
     }
 
     /// Commits a version or part. The commit takes over its shard files once it has started.
@@ -207,7 +259,7 @@ impl ErasureSet {
             modified: change.now,
             etag: change.etag,
             geometry,
-            rotation: loc.rotation(geometry),
+            rotation: extent.map_or(loc.rotation(geometry), |extent| extent.rotation),
             class: change.class,
             location: data_location,
             data_id: match (data_location, change.metadata.upload) {

@@ -192,6 +192,7 @@ convert_enum!(Cause => pb::Cause {
     RelocationNeedsAllDrives,  ShuttingDown, OutOfMemory, RandomSourceFailed,
     HashFailed, UnsupportedOperation, RecordTooNew, FormatLevelTooLow, ClockNotConfirmed,
     QueueFull, QueueEntryTooLarge, QueueNotLoaded, TombstoneNotCollected, RemovedAfterSigning,
+    ShardsNotReusable,
 });
 
 // Object metadata and its parts keep their stored encoding.

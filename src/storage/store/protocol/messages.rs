@@ -119,6 +119,8 @@ pub(crate) struct StagedVersion {
     data_location: DataLocation,
     /// The drives that have staged their shard file.
     staged_drives: DriveMask,
+    /// See [`StagedData::reuses_files`].
+    reuses_files: bool,
     /// The concatenated frames of an inline object.
     frames: Option<Bytes>,
     context: Option<EventContext>,
@@ -222,6 +224,7 @@ impl StagedVersion {
             metadata: change.metadata.clone(),
             data_location: content.data_location,
             staged_drives: content.ready,
+            reuses_files: content.reuses_files,
             frames: content.frames.as_ref().map(EncodedBlock::to_dense),
             context: change.context.cloned(),
             reserved_version: change.reserved_version,
@@ -263,13 +266,14 @@ impl StagedVersion {
             etag: self.etag,
             frames,
             ready: self.staged_drives,
+            reuses_files: self.reuses_files,
             may_commit: false.into(),
         })
     }
 
     /// Returns whether the shards are staged as files in the sender's set.
     fn has_staged_files(&self) -> bool {
-        self.data_location == DataLocation::File
+        self.data_location == DataLocation::File && !self.reuses_files
     }
 
     /// Returns the part number.
@@ -281,7 +285,7 @@ impl StagedVersion {
 
 proto::convert_struct!(StagedVersion => proto::forward::StagedVersion {
     versioning, preconditions, etag, class, now, metadata, data_location, staged_drives, frames,
-    context, reserved_version,
+    context, reserved_version, reuses_files,
 });
 
 #[cfg(test)]

@@ -83,6 +83,9 @@ pub(crate) struct StagedData {
     pub(crate) frames: Option<EncodedBlock>,
     /// The drives that have their shard file.
     pub(crate) ready: DriveMask,
+    /// Whether those files are not staged, but belong to the null version that the write replaces.
+    /// The leaseholder then determines the drives that have them.
+    pub(crate) reuses_files: bool,
     /// Whether a commit of this data may have started. Its shard files must then stay staged.
     pub(crate) may_commit: AtomicBool,
 }

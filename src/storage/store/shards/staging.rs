@@ -106,6 +106,7 @@ impl ErasureSet {
             etag,
             frames,
             ready,
+            reuses_files: false,
             may_commit: false.into(),
         };
         metadata.extents.clear();
@@ -271,7 +272,11 @@ async fn next_chunk(
     }
 }
 
-async fn expect_end(body: &mut dyn DynBody, received: u64, expected: u64) -> Result<(), Error> {
+pub(crate) async fn expect_end(
+    body: &mut dyn DynBody,
+    received: u64,
+    expected: u64,
+) -> Result<(), Error> {
     while let Some(bytes) = body.next().await? {
         if !bytes.is_empty() {
             return Err(Error::BodyLength {

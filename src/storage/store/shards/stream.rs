@@ -192,6 +192,11 @@ impl StoredVersion {
         chunks.map_err(map_error)
     }
 
+    /// Returns the set and the key under which the version was found.
+    pub(crate) fn origin(&self) -> (&Arc<ErasureSet>, &KeyLocation) {
+        (&self.set, &self.loc)
+    }
+
     /// Returns whether all data is stored in the records.
     pub fn is_inline(&self) -> bool {
         let mut extents = self.metadata.extents.iter();

@@ -138,7 +138,7 @@ impl<'a> UnstageGuard<'a> {
         content: &'a StagedData,
         metadata: &ObjectMetadata,
     ) -> Self {
-        let extent = metadata.extents.first();
+        let extent = metadata.extents.first().filter(|_| !content.reuses_files);
         let file = extent.filter(|_| content.data_location == DataLocation::File);
         Self::new(set, file.map(|extent| extent.data), &content.may_commit)
     }

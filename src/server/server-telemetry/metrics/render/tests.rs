@@ -75,6 +75,7 @@ fn test_snapshot() -> MetricsSnapshot {
         upload_memory: (0, 0),
         lock_denials: 0,
         governance_bypasses: 0,
+        copies: Default::default(),
         guardrails: iam::Guardrails::default(),
         certificate_expiry_s: None,
         layout: crate::metrics::LayoutSnapshot::default(),

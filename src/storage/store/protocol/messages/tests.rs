@@ -140,6 +140,7 @@ fn arb_staged_version() -> impl Strategy<Value = Box<StagedVersion>> {
                 .collect(),
             frames: frames.map(Bytes::from),
             reserved_version: None,
+            reuses_files: now % 2 == 0,
             context: Some(context()),
         })
     })
