@@ -26,6 +26,7 @@ use crate::channel::{Connection, MESSAGE_LEN_MAX};
 /// The paths of the methods of the `Shard` service.
 pub(crate) const READ_PATH: &str = "/sarsen.node.Shard/Read";
 pub(crate) const STAGE_PATH: &str = "/sarsen.node.Shard/Stage";
+pub(crate) const COPY_PATH: &str = "/sarsen.node.Shard/Copy";
 
 /// Length of the gRPC message header: a compression flag and a four-byte length.
 const HEADER_LEN: usize = 5;
@@ -57,6 +58,8 @@ impl BulkMessage for proto::MuxResponse {
 
 impl BulkMessage for proto::Empty {}
 impl BulkMessage for proto::StageResponse {}
+impl BulkMessage for proto::CopyRequest {}
+impl BulkMessage for proto::CopyResponse {}
 
 impl BulkMessage for proto::StageRequest {
     const PAYLOAD_FIELD: u32 = 2;

@@ -49,6 +49,7 @@ mod remote_drive;
 mod resolver;
 mod server;
 mod service;
+mod shard_copy;
 mod shard_pins;
 mod socket;
 mod stage;

@@ -8,8 +8,8 @@ use bytes::Bytes;
 use drive::{
     Commit, CommitAck, Discard, Drive, DriveFuture, DriveRecords, Error, HealWatermarks, Identity,
     InlineFrames, MetaWrite, QueueEntry, QueuePage, QueueRead, QueueScan, QueueWrite,
-    RecordsRequest, Scan, ScanPage, ShardReader, ShardStager, StageRequest, Status,
-    WatermarkUpdate,
+    RecordsRequest, Scan, ScanPage, ShardCopy, ShardReader, ShardStager, StageRequest, StagedShard,
+    Status, WatermarkUpdate,
 };
 use parking_lot::Mutex;
 use proto::mux_request::Op;
@@ -25,6 +25,7 @@ use crate::drive_error::{Interner, status_to_error};
 use crate::node_client::PeerClient;
 use crate::pages::{self, MALFORMED_RESPONSE};
 use crate::reader::RemoteReader;
+use crate::shard_copy;
 use crate::stage::RemoteStage;
 use crate::watermarks::PendingWatermarks;
 
@@ -482,6 +483,17 @@ impl Drive for RemoteDrive {
             let stage = RemoteStage::begin(inner, &request).await?;
             Ok(Box::new(stage) as Box<dyn ShardStager>)
         })
+    }
+
+    fn stage_copy(&self, request: StageRequest, source: ShardCopy) -> DriveFuture<StagedShard> {
+        if self.status() == Status::ReadOnly {
+            return Box::pin(async { Err(Error::ReadOnly) });
+        }
+        Box::pin(shard_copy::request(
+            Arc::clone(&self.inner),
+            request,
+            source,
+        ))
     }
 
     fn unstage(&self, data: DataId) -> DriveFuture<()> {

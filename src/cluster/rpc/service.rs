@@ -21,13 +21,12 @@ use types::{NodeId, RequestId};
 use crate::bulk::{self, MessageReader};
 use crate::channel::MESSAGE_LEN_MAX;
 use crate::drive_error::error_to_status;
-use crate::mux_server::{
-    ResponseStream, TargetDrive, malformed_request, parse_record_key, parse_row_position,
-};
+use crate::mux_server::{ResponseStream, TargetDrive, malformed_request};
 use crate::pages;
 use crate::peers::CallError;
 use crate::server::RpcServer;
-use crate::{protocol, unary};
+use crate::stage::decode_begin;
+use crate::{protocol, shard_copy, unary};
 
 const GOSSIP_PATH: &str = "/sarsen.node.Gossip/Deliver";
 
@@ -74,6 +73,13 @@ impl NodeService {
                 Ok(staged) => Ok(bulk::streaming_response(stream::iter([staged]))),
                 Err(status) => Ok(status.into_http()),
             },
+            bulk::COPY_PATH => {
+                let request = MessageReader::new(request.into_body());
+                Ok(match shard_copy::serve(&self.server, request).await {
+                    Ok(responses) => bulk::streaming_response(responses),
+                    Err(status) => status.into_http(),
+                })
+            }
             GOSSIP_PATH => {
                 let mut server = GossipServer::new(self).max_decoding_message_size(MESSAGE_LEN_MAX);
                 server.call(request).await
@@ -101,13 +107,8 @@ impl NodeService {
             return Err(malformed_request());
         };
         let _staging = self.server.staging.subscribe();
-        let target = TargetDrive::find(&self.server, begin.target)?;
-        let data = begin.data_id.ok_or_else(malformed_request)?.into();
-        let stage = target.drive.stage(drive::StageRequest {
-            data,
-            record_key: parse_record_key(&begin.record_key)?,
-            row_position: parse_row_position(begin.row_position)?,
-        });
+        let (target, request) = decode_begin(&self.server, &begin)?;
+        let stage = target.drive.stage(request);
         let mut stage = stage.await.map_err(|error| error_to_status(&error))?;
         while let Some(step) = steps.next().await? {
             match step.step {

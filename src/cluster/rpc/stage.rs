@@ -15,18 +15,57 @@ use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
+use tonic::Status as GrpcStatus;
 
 use crate::bulk;
-use crate::channel::NotSent;
+use crate::channel::{Connection, NotSent};
+use crate::mux_server::{TargetDrive, malformed_request, parse_record_key, parse_row_position};
 use crate::pages::MALFORMED_RESPONSE;
 use crate::remote_drive::DriveClient;
+use crate::server::RpcServer;
 
 /// How long to wait for queue space, or for the final response.
-const STAGE_TIMEOUT: Duration = Duration::from_secs(20);
+pub(crate) const STAGE_TIMEOUT: Duration = Duration::from_secs(20);
 /// Maximum number of messages queued for the connection.
 const QUEUE_LEN: usize = 2;
 /// Maximum number of shard bytes per message. Longer appends are split.
 const CHUNK_LEN_MAX: usize = 2 << 20;
+
+/// Describes the shard file to create on a drive.
+pub(crate) fn encode_begin(
+    drive: &DriveClient,
+    request: &StageRequest,
+) -> Result<proto::BeginStage, Error> {
+    Ok(proto::BeginStage {
+        target: Some(proto::DriveTarget {
+            for_quorum: false,
+            ..drive.target()?
+        }),
+        data_id: Some(request.data.to_bytes().into()),
+        record_key: codec::encode_record_key(&request.record_key),
+        row_position: request.row_position.map(u32::from),
+    })
+}
+
+/// The inverse of [`encode_begin`], on the drive's node.
+pub(crate) fn decode_begin(
+    server: &RpcServer,
+    begin: &proto::BeginStage,
+) -> Result<(TargetDrive, StageRequest), GrpcStatus> {
+    let target = TargetDrive::find(server, begin.target)?;
+    let request = StageRequest {
+        data: begin.data_id.ok_or_else(malformed_request)?.into(),
+        record_key: parse_record_key(&begin.record_key)?,
+        row_position: parse_row_position(begin.row_position)?,
+    };
+    Ok((target, request))
+}
+
+/// Returns the connection for a drive's next shard file.
+pub(crate) async fn write_connection(drive: &DriveClient) -> Result<Connection, Error> {
+    let connection = drive.node.next_write_channel().connection().await;
+    connection.map_err(|unsent: NotSent| Error::Offline(unsent.0))
+}
 
 /// A shard file being written on another node. A drive error is reported by a later append or by
 /// `finish`.
@@ -43,22 +82,8 @@ impl RemoteStage {
         request: &StageRequest,
     ) -> Result<Self, Error> {
         let data = request.data;
-        let begin = Step::Begin(proto::BeginStage {
-            target: Some(proto::DriveTarget {
-                for_quorum: false,
-                ..drive.target()?
-            }),
-            data_id: Some(data.to_bytes().into()),
-            record_key: codec::encode_record_key(&request.record_key),
-            row_position: request.row_position.map(u32::from),
-        });
-        let unsent = |unsent: NotSent| Error::Offline(unsent.0);
-        let connection = drive
-            .node
-            .next_write_channel()
-            .connection()
-            .await
-            .map_err(unsent)?;
+        let begin = Step::Begin(encode_begin(&drive, request)?);
+        let connection = write_connection(&drive).await?;
         let (steps, requests) = mpsc::channel(QUEUE_LEN);
         let task = tokio::spawn(async move {
             let staged = async {

@@ -11,6 +11,7 @@ use crate::format_level::FormatLevel;
 use crate::heal_watermarks::HealWatermarks;
 use crate::queue_entry::{QueueEntry, QueuePage, QueueRead, QueueScan, QueueWrite};
 use crate::record_key::RecordKey;
+use crate::shard_copy::ShardCopy;
 use crate::window::Window;
 
 /// A failed drive operation. No variant is evidence that a key is absent.
@@ -474,8 +475,8 @@ pub struct MetaWrite {
     pub value: Option<Bytes>,
 }
 
-/// The error of a drive that does not implement the queue requests.
-const NO_QUEUE: Error = Error::Io(std::io::ErrorKind::Unsupported);
+/// The error of a drive that does not implement an optional request.
+pub const UNSUPPORTED: Error = Error::Io(std::io::ErrorKind::Unsupported);
 
 /// One drive of an erasure set.
 pub trait Drive: Send + Sync {
@@ -530,20 +531,29 @@ pub trait Drive: Send + Sync {
     /// [`Error::Fenced`] if the stored fence is higher, and other variants if the drive cannot
     /// write.
     fn write_queue(&self, _write: QueueWrite) -> DriveFuture<()> {
-        Box::pin(std::future::ready(Err(NO_QUEUE)))
+        Box::pin(std::future::ready(Err(UNSUPPORTED)))
     }
     /// Raises fences, then returns one page of the IDs of queue entries. A fence that is too low
     /// is reported in the page.
     fn scan_queue(&self, _scan: QueueScan) -> DriveFuture<QueuePage> {
-        Box::pin(std::future::ready(Err(NO_QUEUE)))
+        Box::pin(std::future::ready(Err(UNSUPPORTED)))
     }
     /// Returns the queue entries of some changes.
     fn read_queue(&self, _read: QueueRead) -> DriveFuture<Vec<QueueEntry>> {
-        Box::pin(std::future::ready(Err(NO_QUEUE)))
+        Box::pin(std::future::ready(Err(UNSUPPORTED)))
     }
     /// Starts writing a shard file. If a record already refers to its ID, committing that record
     /// again installs the file as a new local generation.
     fn stage(&self, request: StageRequest) -> DriveFuture<Box<dyn ShardStager>>;
+    /// Has the drive's node [run](ShardCopy::run) a copy from one of its drives, so that the data does
+    /// not cross the network. Dropping the future cancels it. Needs format level 10.
+    ///
+    /// # Errors
+    ///
+    /// [`UNSUPPORTED`] if the caller must run the copy itself, as for a local drive.
+    fn stage_copy(&self, _request: StageRequest, _source: ShardCopy) -> DriveFuture<StagedShard> {
+        Box::pin(std::future::ready(Err(UNSUPPORTED)))
+    }
     /// Removes the staged file `data`, if there is one. The caller must know that no commit will
     /// refer to it. Committed files are not affected.
     ///

@@ -45,6 +45,7 @@ mod namespaced;
 mod os_error;
 mod queue_entry;
 mod record_key;
+mod shard_copy;
 #[cfg(any(test, feature = "suite"))]
 mod suite;
 mod upload_pool;
@@ -55,7 +56,7 @@ pub use api::{
     Commit, CommitAck, CommitWatermark, Discard, Drive, DriveFuture, DriveRecord, DriveRecords,
     Error, Fence, Identity, InlineFrames, MetaWrite, NO_SHARD, Record, RecordsRequest, Scan,
     ScanPage, ScanRecord, ShardRead, ShardReader, ShardStager, StageRequest, StagedShard, Status,
-    VersionSelector, WatermarkUpdate,
+    UNSUPPORTED, VersionSelector, WatermarkUpdate,
 };
 pub use distribution::ObjectDistribution;
 pub use encryption::Secret;
@@ -78,6 +79,7 @@ pub use queue_entry::{
     ChangeId, QueueEntry, QueueEntryId, QueueEntryKind, QueuePage, QueueRead, QueueScan, QueueWrite,
 };
 pub use record_key::{KeySpace, RecordKey};
+pub use shard_copy::ShardCopy;
 #[cfg(any(test, feature = "suite"))]
 pub use suite::{DriveFactory, run_conformance_suite};
 pub use upload_pool::{UploadBuffer, UploadPool};

@@ -8,12 +8,13 @@ use types::{DataId, Slot};
 
 use crate::api::{
     Commit, CommitAck, Discard, Drive, DriveFuture, DriveRecords, Error, Identity, MetaWrite,
-    RecordsRequest, Scan, ScanPage, ShardReader, ShardStager, StageRequest, Status,
+    RecordsRequest, Scan, ScanPage, ShardReader, ShardStager, StageRequest, StagedShard, Status,
     WatermarkUpdate,
 };
 use crate::heal_watermarks::HealWatermarks;
 use crate::queue_entry::{QueueEntry, QueuePage, QueueRead, QueueScan, QueueWrite};
 use crate::record_key::RecordKey;
+use crate::shard_copy::ShardCopy;
 
 /// Adds a namespace to the slots and keys of requests, and removes it from responses.
 ///
@@ -220,6 +221,16 @@ impl Drive for Namespaced {
                 record_key,
                 ..request
             })
+        })
+    }
+
+    fn stage_copy(&self, request: StageRequest, source: ShardCopy) -> DriveFuture<StagedShard> {
+        self.with_qualified_key(request.record_key, |record_key| {
+            let request = StageRequest {
+                record_key,
+                ..request
+            };
+            self.drive.stage_copy(request, source)
         })
     }
 

@@ -87,6 +87,21 @@ impl Layout {
         frames.saturating_add(u64::try_from(self.frame_len(last)).unwrap_or(u64::MAX))
     }
 
+    /// Divides a shard file into reads of whole frames, each of at most `max_len` bytes or one frame.
+    /// Returns the stripes, the offset and the length of each.
+    pub fn windows(
+        &self,
+        max_len: usize,
+    ) -> impl Iterator<Item = (Range<u64>, u64, usize)> + use<> {
+        let layout = *self;
+        let frames = (max_len / self.frame_len(0).max(1)).max(1);
+        (0..self.stripes()).step_by(frames).map(move |first| {
+            let stripes = first..first.saturating_add(frames as u64).min(layout.stripes());
+            let len = stripes.clone().map(|stripe| layout.frame_len(stripe)).sum();
+            (stripes, layout.frame_offset(first), len)
+        })
+    }
+
     /// Returns the part of each stripe that `range` covers, in order. The range is clamped to the
     /// data.
     pub fn spans(&self, range: ByteRange) -> impl Iterator<Item = StripeSpan> + use<> {

@@ -44,18 +44,21 @@ pub struct LifecycleStats {
 pub enum CopyPath {
     /// It took over the shard files of the version that it replaced.
     InPlace,
+    /// Each shard file was copied.
+    OnDrives,
     /// It read and encoded the data.
     Streamed,
 }
 
 impl CopyPath {
     /// All paths.
-    pub const ALL: [Self; 2] = [Self::InPlace, Self::Streamed];
+    pub const ALL: [Self; 3] = [Self::InPlace, Self::OnDrives, Self::Streamed];
 
     /// Returns the value of the metric's label.
     pub fn as_str(self) -> &'static str {
         match self {
             Self::InPlace => "in_place",
+            Self::OnDrives => "on_drives",
             Self::Streamed => "streamed",
         }
     }

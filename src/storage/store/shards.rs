@@ -1,9 +1,10 @@
 //! Reads an extent from its shard files, and reconstructs missing or corrupt shards.
 //!
-//! The submodules stage the shards of a write, read inline shards and stream whole versions.
+//! The submodules stage the shards of a write or a copy, read inline shards and stream whole versions.
 
 pub(crate) mod body;
 mod content_check;
+mod copy;
 pub(crate) mod inline;
 mod offload;
 pub(crate) mod pieces;

@@ -10,7 +10,7 @@ use bytes::Bytes;
 use drive::{
     Commit, CommitAck, Discard, Drive, DriveFuture, DriveRecords, Identity, LocalDrive, MetaWrite,
     QueueEntry, QueuePage, QueueRead, QueueScan, QueueWrite, RecordsRequest, Scan, ScanPage,
-    ShardReader, ShardStager, StageRequest, Status, WatermarkUpdate,
+    ShardCopy, ShardReader, ShardStager, StageRequest, StagedShard, Status, WatermarkUpdate,
 };
 use membership::DriveBacking;
 use parking_lot::RwLock;
@@ -311,6 +311,10 @@ impl Drive for DriveHandle {
 
     fn stage(&self, request: StageRequest) -> DriveFuture<Box<dyn ShardStager>> {
         self.call("storage.Stage", |drive| drive.stage(request))
+    }
+
+    fn stage_copy(&self, request: StageRequest, source: ShardCopy) -> DriveFuture<StagedShard> {
+        self.backend.read().drive().stage_copy(request, source)
     }
 
     fn unstage(&self, data: DataId) -> DriveFuture<()> {

@@ -9,8 +9,8 @@ use bytes::Bytes;
 use drive::{
     Commit, CommitAck, Discard, Drive, DriveFuture, DriveRecords, Error, Fence, HealWatermarks,
     Identity, MetaWrite, Namespaced, QueueEntry, QueuePage, QueueRead, QueueScan, QueueWrite,
-    RecordKey, RecordsRequest, Scan, ScanPage, ShardRead, ShardReader, ShardStager, StageRequest,
-    Status, WatermarkUpdate,
+    RecordKey, RecordsRequest, Scan, ScanPage, ShardCopy, ShardRead, ShardReader, ShardStager,
+    StageRequest, StagedShard, Status, WatermarkUpdate,
 };
 use layout::{Admission, Layout};
 use parking_lot::Mutex;
@@ -420,6 +420,10 @@ impl Drive for GatedDrive {
 
     fn stage(&self, request: StageRequest) -> DriveFuture<Box<dyn ShardStager>> {
         self.call(Ok(()), |drive| drive.stage(request))
+    }
+
+    fn stage_copy(&self, request: StageRequest, source: ShardCopy) -> DriveFuture<StagedShard> {
+        self.call(Ok(()), |drive| drive.stage_copy(request, source))
     }
 
     fn unstage(&self, data: DataId) -> DriveFuture<()> {

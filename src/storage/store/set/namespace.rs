@@ -95,6 +95,8 @@ pub(crate) struct Namespace {
     pub(crate) relocating_slots: parking_lot::RwLock<SlotMask>,
     /// The number of response bodies that are being streamed.
     pub(crate) active_reads: AtomicUsize,
+    /// Held by the one copy that may hash its shards on several threads.
+    pub(crate) lone_copy: tokio::sync::Mutex<()>,
 
     codecs: parking_lot::Mutex<Vec<Codec>>,
 }
@@ -168,6 +170,7 @@ impl Namespace {
             other: parking_lot::RwLock::default(),
             relocating_slots: parking_lot::RwLock::default(),
             active_reads: AtomicUsize::new(0),
+            lone_copy: tokio::sync::Mutex::default(),
             md5: Arc::clone(&shared.md5),
             counters: Arc::clone(&shared.counters),
             inline_budget: shared.inline_budget.clone(),

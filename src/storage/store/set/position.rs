@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use drive::{
     Commit, CommitAck, Discard, Drive, DriveFuture, DriveRecords, Error, QueueEntry, QueueRead,
-    QueueWrite, RecordKey, RecordsRequest, ShardReader, ShardStager, StageRequest, Status,
+    QueueWrite, RecordKey, RecordsRequest, ShardCopy, ShardReader, ShardStager, StageRequest,
+    StagedShard, Status,
 };
 use layout::PositionState;
 use types::{DataId, Epoch, Slot};
@@ -86,12 +87,26 @@ impl Position {
         data: DataId,
         record_key: Arc<RecordKey>,
     ) -> DriveFuture<Box<dyn ShardStager>> {
-        let request = StageRequest {
+        let request = self.stage_request(data, record_key);
+        self.call(|drive, _| drive.stage(request))
+    }
+
+    pub(crate) fn stage_copy(
+        &self,
+        data: DataId,
+        record_key: Arc<RecordKey>,
+        source: ShardCopy,
+    ) -> DriveFuture<StagedShard> {
+        let request = self.stage_request(data, record_key);
+        self.call(move |drive, _| drive.stage_copy(request, source))
+    }
+
+    fn stage_request(&self, data: DataId, record_key: Arc<RecordKey>) -> StageRequest {
+        StageRequest {
             data,
             record_key,
             row_position: u8::try_from(self.index).ok(),
-        };
-        self.call(|drive, _| drive.stage(request))
+        }
     }
 
     pub(crate) fn unstage(&self, data: DataId) -> DriveFuture<()> {

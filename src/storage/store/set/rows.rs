@@ -271,6 +271,12 @@ impl Table {
         }
     }
 
+    /// Returns whether two drives are known to be on the same node.
+    pub(crate) fn share_node(&self, drives: [u16; 2]) -> bool {
+        let [one, other] = drives.map(|drive| Some(self.domains.get(usize::from(drive))?[0]));
+        one.is_some() && one == other
+    }
+
     pub(crate) fn row(&self, slot: Slot) -> &Arc<Row> {
         &self.rows[self.row_index(slot)].0
     }

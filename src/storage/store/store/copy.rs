@@ -1,6 +1,8 @@
 //! Copies that use the shards of their source, instead of reading and encoding its data
 //! (`docs/internals/objects.md`).
 
+use std::sync::atomic::{AtomicBool, Ordering};
+
 use drive::RecordKey;
 use futures_util::future::BoxFuture;
 use quorum::DriveMask;
@@ -14,6 +16,7 @@ use crate::record::metadata::Extent;
 use crate::shards::body::{Body, DynBody, ErasedBody};
 use crate::shards::staging::expect_end;
 use crate::shards::stream::StoredVersion;
+use crate::shards::unstage::UnstageGuard;
 use crate::store::Store;
 
 impl StoredVersion {
@@ -77,28 +80,40 @@ impl Store {
             {
                 return Err(NOT_REUSABLE);
             }
-            if !source.is_replaced_by(bucket, key, put.versioning) {
-                return Err(NOT_REUSABLE);
-            }
+            let is_in_place = source.is_replaced_by(bucket, key, put.versioning);
+            let file = (!is_in_place).then(|| set.data_ids.next_file());
+            let file = file.transpose()?;
+            let is_accepted = AtomicBool::new(false);
+            let _unstage = UnstageGuard::new(&set, file, &is_accepted);
+            let extent = match file {
+                Some(data) => set.stage_copy(&loc, data, source, original).await,
+                None => Some(original.clone()),
+            };
+            let extent = extent.ok_or(NOT_REUSABLE)?;
             expect_end(body, 0, 0).await?;
             let mut metadata = body.finish(md5)?;
+            is_accepted.store(true, Ordering::Relaxed);
             let etag = body.etag(md5);
             metadata.extents = vec![Extent {
                 md5: etag.digest(),
-                ..original.clone()
+                ..extent
             }];
             let content = StagedData {
                 data_location: DataLocation::File,
                 etag,
                 frames: None,
                 ready: DriveMask::all(set.len()),
-                reuses_files: true,
+                reuses_files: is_in_place,
                 may_commit: false.into(),
             };
             let written = self
                 .commit_put(&set, &loc, put, &content, &metadata, body)
                 .await?;
-            self.counters().count_copy(CopyPath::InPlace);
+            self.counters().count_copy(if is_in_place {
+                CopyPath::InPlace
+            } else {
+                CopyPath::OnDrives
+            });
             Ok(written)
         })
     }

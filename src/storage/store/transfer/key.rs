@@ -328,10 +328,7 @@ impl KeyCopy {
             .extent_reader(&self.record_key, self.fence.slot, extent);
         let layout = &row.layout;
         let shard = placement::shard_on(extent.rotation.into(), self.position, self.set.len());
-        let read = |first: u64, last: u64| {
-            let offset = layout.frame_offset(first);
-            let len = usize::try_from(layout.frame_offset(last) - offset).unwrap_or(0)
-                + layout.frame_len(last);
+        let read = |offset: u64, len: usize| {
             reader.read(ShardRead {
                 data: extent.data,
                 offset,
@@ -347,21 +344,19 @@ impl KeyCopy {
                 row_position: u8::try_from(self.position).ok(),
             })
             .await?;
-        let frames_per_read = (READ_LEN / layout.frame_len(0).max(1)).max(1);
-        for first in (0..layout.stripes()).step_by(frames_per_read) {
-            let last = (first + frames_per_read as u64).min(layout.stripes()) - 1;
-            let mut window = match read(first, last).await {
+        for (stripes, offset, len) in layout.windows(READ_LEN) {
+            let mut window = match read(offset, len).await {
                 Err(drive::Error::Missing) => return Ok(None),
                 window => window.unwrap_or_default(),
             };
-            for stripe in first..=last {
+            for stripe in stripes {
                 let mut frame = window.split_to(layout.frame_len(stripe).min(window.len()));
                 if row.verify_frame(stripe, shard, &frame).is_none() {
                     frame = Box::pin(recover_frame(
                         &row,
                         extent,
                         (stripe, shard),
-                        read(stripe, stripe).await,
+                        read(layout.frame_offset(stripe), layout.frame_len(stripe)).await,
                     ))
                     .await?;
                 }

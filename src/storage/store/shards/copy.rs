@@ -1,0 +1,140 @@
+//! Stages the shard files of a copy from those of its source (`docs/internals/objects.md`).
+
+use std::sync::Arc;
+
+use drive::{DriveFuture, ShardCopy, StagedShard};
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use tokio::task::JoinSet;
+use tokio::time::{Instant, timeout};
+use types::DataId;
+
+use crate::protocol::heal::HealDepth;
+use crate::record::location::KeyLocation;
+use crate::record::metadata::Extent;
+use crate::set::ErasureSet;
+use crate::set::position::Position;
+use crate::set::write_set::STALL_TIMEOUT;
+use crate::shards::stream::StoredVersion;
+
+impl ErasureSet {
+    /// Stages every shard of `original`, the only extent of `source`, as the file `data` of this
+    /// set. Returns the new extent, or `None` unless all drives have their file.
+    ///
+    /// The set must have the extent's width. After a failure, the caller must unstage the file.
+    pub(crate) async fn stage_copy(
+        &self,
+        loc: &KeyLocation,
+        data: DataId,
+        source: &StoredVersion,
+        original: &Extent,
+    ) -> Option<Extent> {
+        if self.writable_count() < self.len() || !self.excluded_drives().is_empty() {
+            return None;
+        }
+        let (from, source_loc) = source.origin();
+        let (geometry, len) = (original.geometry, self.len());
+        let positions = |shard: usize, rotation: u8| {
+            let index = |rotation: u8| placement::drive_of(rotation.into(), shard, len);
+            [
+                &from.drives[index(original.rotation)],
+                &self.drives[index(rotation)],
+            ]
+        };
+        let table = self.rows.table();
+        let stays_on_node = |shard, rotation| {
+            table.share_node(positions(shard, rotation).map(|drive| drive.member().number))
+        };
+        // Readers go by the record's rotation, so it need not be the key's.
+        let rotation = (0..).take(len).max_by_key(|rotation| {
+            let staying = (0..len).filter(|shard| stays_on_node(*shard, *rotation));
+            (staying.count(), *rotation == loc.rotation(geometry))
+        })?;
+        // Admission control divides CPU time among requests, and does not see further tasks.
+        let lone_copy = self.lone_copy.try_lock();
+        let start = |shard: u8| {
+            let [from, to] = positions(shard.into(), rotation);
+            let copy = ShardCopy {
+                drive: from.member().number,
+                data: original.data,
+                shard,
+                geometry,
+                size: original.size,
+            };
+            let on_node = stays_on_node(shard.into(), rotation);
+            let copy = self.copy_shard(copy, [from, to], on_node, data, loc);
+            if lone_copy.is_ok() {
+                in_task(copy)
+            } else {
+                copy
+            }
+        };
+        let copies = (0..).take(len).map(start).collect();
+        let Err(error) = await_all(copies, geometry.data()).await else {
+            return Some(Extent {
+                data,
+                rotation,
+                ..original.clone()
+            });
+        };
+        tracing::debug!(%error, "failed to copy shard files; encoding the data instead");
+        // A read of the data may not touch this shard.
+        let (key, slot) = (&source_loc.record_key, source_loc.slot);
+        match error {
+            drive::Error::Corrupt(_) => from.report_corruption(key, slot),
+            drive::Error::Missing => from.heal_queue.push(key, slot, HealDepth::Records),
+            _ => {}
+        }
+        None
+    }
+
+    /// Copies one shard: on the node of both drives if there is one, or else through this process.
+    fn copy_shard(
+        &self,
+        copy: ShardCopy,
+        [from, to]: [&Position; 2],
+        on_node: bool,
+        data: DataId,
+        loc: &KeyLocation,
+    ) -> DriveFuture<StagedShard> {
+        let (from, to) = (from.clone(), to.clone());
+        let (deployment, record_key) = (self.deployment, Arc::clone(&loc.record_key));
+        Box::pin(async move {
+            if on_node {
+                let staged = to.stage_copy(data, Arc::clone(&record_key), copy).await;
+                if staged != Err(drive::UNSUPPORTED) {
+                    return staged;
+                }
+            }
+            let reader = from.read_shards([copy.data].into());
+            let stager = to.stage(data, record_key);
+            copy.run(deployment, reader, data, stager).await
+        })
+    }
+}
+
+/// Runs a copy in a task of its own, which ends when the result is dropped.
+fn in_task(copy: DriveFuture<StagedShard>) -> DriveFuture<StagedShard> {
+    let mut task = JoinSet::from_iter([copy]);
+    Box::pin(async move {
+        let result = task.join_next().await.and_then(Result::ok);
+        result.unwrap_or(Err(drive::Error::Timeout))
+    })
+}
+
+/// Waits for all copies, or the first failure. Once `readable` have finished, the next may take as
+/// long as all before it. A slower drive would delay the copy more than encoding it without that drive.
+async fn await_all(
+    mut copies: FuturesUnordered<DriveFuture<StagedShard>>,
+    readable: usize,
+) -> Result<(), drive::Error> {
+    let started = Instant::now();
+    for _ in 0..readable {
+        copies.next().await.transpose()?;
+    }
+    while !copies.is_empty() {
+        let next = timeout(STALL_TIMEOUT.max(started.elapsed()), copies.next()).await;
+        next.map_err(|_| drive::Error::Timeout)?.transpose()?;
+    }
+    Ok(())
+}
