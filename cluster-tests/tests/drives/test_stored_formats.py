@@ -16,6 +16,7 @@ import pytest
 from harness import FIXTURES, KIB, MIB, SECRET, Server, assert_equal, assert_error, body, layout, wait_until
 from harness.admin_api import admin_request
 from harness.cli import ALIAS, client
+from harness.copies import copy_path
 from harness.encryption import KEY, assert_start_fails, connect, sse_c_params
 from harness.healing import PUBLIC_METRICS, run_census, wait_healed, wipe_drive
 from harness.iam import admin, policy, statement
@@ -218,6 +219,20 @@ def test_archived_drives_are_readable_and_healable(name):
         admin_request(server.start(), "POST", "update/finalize")
         server.stop()
         verify_cluster_state(server.start())
+
+
+def test_copies_use_the_shards_of_their_source_only_at_level_10():
+    server = Server(variables=VARIABLES)
+    extract("level-9", server.home)
+    with server:
+        s3, data = server.client(), LARGE["plain"]
+        s3.put_object(Bucket="objects", Key="source", Body=data)
+        params = {"Bucket": "objects", "CopySource": "objects/source", "MetadataDirective": "REPLACE"}
+        for paths in (["streamed", "streamed"], ["in_place", "on_drives"]):
+            assert [copy_path(server, s3, Key=key, **params)[0] for key in ("source", "copy")] == paths
+            assert s3.get_object(Bucket="objects", Key="copy")["Body"].read() == data
+            if "streamed" in paths:
+                admin_request(server, "POST", "update/finalize")
 
 
 def test_large_settings_and_names_with_spaces_wait_for_level_10():

@@ -19,7 +19,9 @@ KEEP_ALIVE_SECONDS = 20
 
 def begin_copy(server, bucket, key, **headers):
     connection = http.client.HTTPConnection(server.host, server.port, timeout=120)
-    path, headers = f"/{bucket}/{key}", {"x-amz-copy-source": f"{bucket}/source", **headers}
+    # Computing a checksum keeps the copy running until the server is paused.
+    headers = {"x-amz-copy-source": f"{bucket}/source", "x-amz-checksum-algorithm": "SHA256", **headers}
+    path = f"/{bucket}/{key}"
     connection.request("PUT", path, b"", sign("PUT", server.address, path, "", headers, b""))
     return connection
 

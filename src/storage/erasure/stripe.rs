@@ -190,6 +190,21 @@ mod tests {
     }
 
     #[test]
+    fn windows_cover_the_file_with_whole_frames() {
+        let windows = |len, max_len| Vec::from_iter(layout(2, 2, len).windows(max_len));
+        let frame = 32 + (1 << 19);
+        assert_eq!(windows(0, 1), []);
+        assert_eq!(
+            windows(MIB + 1, 1),
+            [(0..1, 0, frame), (1..2, frame as u64, 33)]
+        );
+        assert_eq!(
+            windows(3 * MIB + 1, 3 * frame - 1),
+            [(0..2, 0, 2 * frame), (2..4, 2 * frame as u64, frame + 33)]
+        );
+    }
+
+    #[test]
     fn shard_file_lengths_are_stable() {
         // (k, m, object, shard file)
         let table = [

@@ -207,7 +207,7 @@ impl RecordScope {
 /// Returns whether another version can refer to the record's shard files.
 ///
 /// An upload can be completed more than once. Any other file is staged for one write, which is
-/// sequenced at most once (commit rule 9, forwarding) and keeps its `created_seq` from then on.
+/// sequenced at most once (commit rule 9, forwarding) and stays with its version ID from then on.
 fn may_share_files(header: &RecordHeader) -> bool {
     header.location == DataLocation::Parts
 }

@@ -5,6 +5,7 @@
 
 mod basic;
 mod catch_up;
+mod copy;
 mod damage;
 mod deletes;
 mod drive_link;
