@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fs::File;
+use std::io::{self, ErrorKind, IoSlice, Seek, SeekFrom, Write};
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
@@ -125,7 +125,7 @@ impl Download {
         let name = self.source.object.remote.to_string();
         let part_size = PartSize::ForLen(self.range.end);
         let blocks = match self.body {
-            Some(body) => RangeReader::stream(self.source, self.range, Some(body)),
+            Some(body) => RangeReader::new(self.source, self.range, Some(body)).into_blocks(),
             None => read_ahead(self.source, self.range),
         };
         ChunkStream::new(name, blocks, part_size, self.verifier)
@@ -186,27 +186,42 @@ async fn write_range(
 ) -> Result<Option<Checksum>, Error> {
     let mut hasher = algorithm.map(Checksummer::new);
     let mut offset = range.start;
-    let mut blocks = RangeReader::stream(source, range, None);
-    while let Some(block) = blocks.try_next().await? {
-        let len = block.len() as u64;
+    let mut reader = RangeReader::new(source, range, None);
+    while let Some(frames) = reader.read_frames().await? {
+        let len: usize = frames.iter().map(Bytes::len).sum();
         let file = Arc::clone(&file);
         let write = spawn_blocking(move || {
             if let Some(hasher) = &mut hasher {
-                hasher.update(&block);
+                frames.iter().for_each(|frame| hasher.update(frame));
             }
-            file.lock().write_all_at(&block, offset).map(|()| hasher)
+            write_frames(&mut file.lock(), offset, &frames).map(|()| hasher)
         });
         hasher = write.await?.map_err(Error::file(path))?;
-        offset += len;
+        offset += len as u64;
     }
     Ok(hasher.map(Checksummer::finish))
+}
+
+fn write_frames(file: &mut File, offset: u64, frames: &[Bytes]) -> io::Result<()> {
+    let mut slices: Vec<_> = frames.iter().map(|frame| IoSlice::new(frame)).collect();
+    let mut slices = &mut slices[..];
+    file.seek(SeekFrom::Start(offset))?;
+    while !slices.is_empty() {
+        match file.write_vectored(slices) {
+            Ok(0) => return Err(ErrorKind::WriteZero.into()),
+            Ok(len) => IoSlice::advance_slices(&mut slices, len),
+            Err(error) if error.kind() == ErrorKind::Interrupted => {}
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
 }
 
 /// Reads the ranges of `range` concurrently, and yields their blocks in order.
 fn read_ahead(source: Arc<Source>, range: Range<u64>) -> BoxStream<'static, Result<Bytes, Error>> {
     let mut readers = split_range(range, RANGE_LEN).map(move |range| {
         let (sender, mut receiver) = mpsc::channel(RANGE_LEN as usize / BLOCK_LEN);
-        let mut blocks = RangeReader::stream(Arc::clone(&source), range, None);
+        let mut blocks = RangeReader::new(Arc::clone(&source), range, None).into_blocks();
         let task = spawn(async move {
             while let Some(block) = blocks.try_next().await?
                 && sender.send(block).await.is_ok()
@@ -241,39 +256,48 @@ struct RangeReader {
 }
 
 impl RangeReader {
-    fn stream(
-        source: Arc<Source>,
-        missing: Range<u64>,
-        body: Option<ByteStream>,
-    ) -> BoxStream<'static, Result<Bytes, Error>> {
-        let reader = Self {
+    fn new(source: Arc<Source>, missing: Range<u64>, body: Option<ByteStream>) -> Self {
+        Self {
             source,
             missing,
             body,
             frame: Bytes::new(),
-        };
-        let blocks = stream::try_unfold(reader, async |mut reader| {
-            Ok(reader.read_block().await?.map(|block| (block, reader)))
+        }
+    }
+
+    /// Streams the data in reused blocks. A frame can keep a much larger allocation alive.
+    fn into_blocks(self) -> BoxStream<'static, Result<Bytes, Error>> {
+        let blocks = stream::try_unfold(self, async |mut reader| {
+            let Some(frames) = reader.read_frames().await? else {
+                return Ok(None);
+            };
+            let mut block = reader.source.buffers.take();
+            block.clear();
+            block.reserve_exact(BLOCK_LEN);
+            for frame in frames {
+                block.extend_from_slice(&frame);
+            }
+            Ok(Some((reader.source.buffers.share(block), reader)))
         });
         blocks.boxed()
     }
 
-    /// Gathers frames, which can be as short as a TLS record, into a block.
-    async fn read_block(&mut self) -> Result<Option<Bytes>, Error> {
-        let mut block = self.source.buffers.take();
-        block.clear();
-        block.reserve_exact(BLOCK_LEN);
-        while block.len() < BLOCK_LEN {
-            if self.frame.is_empty() {
-                match self.receive().await? {
-                    Some(frame) => self.frame = frame,
-                    None => break,
-                }
+    /// Returns the frames of the next block. They can be as short as a TLS record.
+    async fn read_frames(&mut self) -> Result<Option<Vec<Bytes>>, Error> {
+        let mut frames = Vec::new();
+        let mut left = BLOCK_LEN;
+        while left > 0 {
+            if !self.frame.is_empty() {
+                let frame = self.frame.split_to(self.frame.len().min(left));
+                left -= frame.len();
+                frames.push(frame);
+            } else if let Some(frame) = self.receive().await? {
+                self.frame = frame;
+            } else {
+                break;
             }
-            let len = self.frame.len().min(BLOCK_LEN - block.len());
-            block.extend_from_slice(&self.frame.split_to(len));
         }
-        Ok(Some(self.source.buffers.share(block)).filter(|block| !block.is_empty()))
+        Ok((!frames.is_empty()).then_some(frames))
     }
 
     /// Returns the next frame, or `None` once the range is complete.
