@@ -430,6 +430,62 @@ def test_deny_of_a_public_bucket_spares_applications_and_mc_still_closes_it(cond
             assert_error("AccessDenied", read_as, server, "nobody", bucket, "1/1")
 
 
+def test_action_that_an_edit_removes_takes_its_implied_actions_along(tmp_path):
+    with swap(1) as (minio, server):
+        bucket, sarsen, file = fill(minio, 1, KIB), Migration(minio, server), tmp_path / "policy.json"
+        actions = ["s3:GetObject", "s3:DeleteObject", "s3:ListBucket"]
+        statement = {"Effect": "Allow", "Action": actions, "Resource": [f"arn:aws:s3:::{bucket}/*"]}
+        file.write_text(json.dumps({"Version": "2012-10-17", "Statement": [statement]}))
+        sarsen("admin", "policy", "create", "old", "app", file)
+        sarsen("admin", "user", "add", "old", "app", SECRET)
+        sarsen("admin", "policy", "attach", "old", "app", "--user", "app")
+        key = ("--access-key", "root-key", "--secret-key", SECRET, "--policy", file)
+        sarsen("admin", "user", "svcacct", "add", "old", USER, *key)
+        import_drives(minio, server)
+        document = sarsen.records("admin", "policy", "info", "new", "app")[0]["policyInfo"]["Policy"]
+        assert "s3:DeleteObjectVersion" in str(document)
+        document["Statement"][0]["Action"].remove("s3:DeleteObject")
+        file.write_text(json.dumps(document))
+        sarsen("admin", "policy", "create", "new", "app", file)
+        sarsen("admin", "user", "svcacct", "edit", "new", "root-key", "--policy", file)
+        for user in "app", "root-key":
+            s3, version = server.client(SECRET, user), {"Bucket": bucket, "Key": "0/0", "VersionId": "null"}
+            assert_error("AccessDenied", s3.delete_object, **version)
+            assert_equal(s3.get_object(**version)["Body"].read(), body(0, KIB))
+            assert s3.list_object_versions(Bucket=bucket)["Versions"]
+
+
+def test_private_closes_a_statement_for_a_bucket_and_its_objects():
+    with swap(1) as (minio, server):
+        buckets = {fill(minio, 1, KIB): actions for actions in (["s3:*"], ["s3:GetObject", "s3:ListBucket"])}
+        for bucket, actions in buckets.items():
+            resources = [f"arn:aws:s3:::{bucket}", f"arn:aws:s3:::{bucket}/*"]
+            statement = {"Effect": "Allow", "Principal": {"AWS": ["*"]}, "Action": actions, "Resource": resources}
+            document = json.dumps({"Version": "2012-10-17", "Statement": [statement]})
+            minio.client().put_bucket_policy(Bucket=bucket, Policy=document)
+        import_drives(minio, server)
+        for bucket in buckets:
+            admin_client(server)("anonymous", "set", "private", f"new/{bucket}")
+            assert_error("NoSuchBucketPolicy", server.client().get_bucket_policy, Bucket=bucket)
+
+
+def test_repeat_lists_what_both_sides_have_changed():
+    with swap(1) as (minio, server):
+        sarsen = Migration(minio, server)
+        for key in "both", "only-here":
+            sarsen("admin", "user", "svcacct", "add", "old", USER, "--access-key", key, "--secret-key", SECRET)
+        import_drives(minio, server)
+        for key in "both", "only-here":
+            sarsen("admin", "user", "svcacct", "edit", "new", key, "--description", "note")
+        server.stop()
+        minio.start()
+        sarsen("admin", "user", "svcacct", "disable", "old", "both")
+        minio.stop()
+        server.start()
+        sarsen.run("admin", "import", "repeat", "new", seconds=IMPORT_SECONDS)
+        assert_equal(subjects(import_status(server)), {"access key both"})
+
+
 @pytest.mark.parametrize("is_damaged", [False, True])
 def test_repeat_revokes_what_minio_has_revoked(is_damaged):
     with swap(1) as (minio, server):

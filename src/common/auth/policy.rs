@@ -211,6 +211,21 @@ impl Policy {
         validate::check_enforceable(text, PolicyKind::Identity)
     }
 
+    /// Returns the text to store for a submitted policy of a user, group or service account.
+    ///
+    /// The text is [standardized](crate::standardize_policy). If an edit has removed an action, the
+    /// grants that a migration from MinIO derived from it are removed too.
+    ///
+    /// # Errors
+    ///
+    /// As for [`Self::validate_for_identity`].
+    pub fn prepare_for_identity(text: &str) -> Result<String, MalformedPolicy> {
+        let text = spelling::standardize_policy(text)?;
+        let text = MinioPolicy::remove_stale_grants(&text).unwrap_or(text);
+        Self::validate_for_identity(&text)?;
+        Ok(text)
+    }
+
     fn parse(
         text: &str,
         kind: PolicyKind,

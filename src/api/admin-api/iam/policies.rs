@@ -57,8 +57,7 @@ pub(crate) fn prepare(name: String, text: &str) -> Result<IdentityChange, S3Erro
     let malformed = |error: auth::MalformedPolicy| {
         S3Error::new(ErrorCode::XMinioMalformedIAMPolicy, error.to_string())
     };
-    let text = auth::standardize_policy(text).map_err(malformed)?;
-    Policy::validate_for_identity(&text).map_err(malformed)?;
+    let text = Policy::prepare_for_identity(text).map_err(malformed)?;
     let text = PolicyText::new(&text);
     Ok(IdentityChange::SetPolicy { name, text })
 }

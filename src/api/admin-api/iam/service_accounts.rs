@@ -48,9 +48,7 @@ pub(crate) fn apply_attributes(
         let malformed = |error: auth::MalformedPolicy| {
             S3Error::new(ErrorCode::XMinioMalformedIAMPolicy, error.to_string())
         };
-        let text = auth::standardize_policy(&text).map_err(malformed)?;
-        Policy::validate_for_identity(&text).map_err(malformed)?;
-        key.policy = Some(text);
+        key.policy = Some(Policy::prepare_for_identity(&text).map_err(malformed)?);
     }
     for (new, text) in [
         (attributes.name, &mut key.name),

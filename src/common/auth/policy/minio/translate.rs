@@ -111,10 +111,6 @@ impl MinioPolicy {
     /// Returns the document without the statements that [`Self::translate`] has added, or `None` if
     /// it has none, or no others. A Deny stays if the other statements no longer imply it.
     pub fn without_additions(&self) -> Option<String> {
-        let is_added = |rule: &Rule| {
-            let sid = rule.json["Sid"].as_str().unwrap_or_default();
-            sid.trim_start_matches(ANONYMOUS_ONLY_SID) == IMPLIED_SID
-        };
         if !self.rules.iter().any(is_added) {
             return None;
         }
@@ -138,6 +134,47 @@ impl MinioPolicy {
         self.with_statements(kept.map(|rule| rule.json.clone()).collect())
     }
 
+    /// Returns an identity policy without the added grants that its other statements no longer
+    /// imply, or `None` if it has no such grants.
+    pub(in crate::policy) fn remove_stale_grants(text: &str) -> Option<String> {
+        let policy = Self::for_identity(text.contains(IMPLIED_SID).then_some(text)?)?;
+        let own = Vec::from_iter(
+            policy
+                .rules
+                .iter()
+                .filter(|it| !it.is_deny() && !is_added(it)),
+        );
+        let mut has_changed = false;
+        let mut statements = Vec::new();
+        for rule in &policy.rules {
+            let is_stale = |action: &Action| {
+                let clause = rule.on_sarsen(*action);
+                clause.is_some_and(|clause| !policy.implies(&own, *action, &clause, true))
+            };
+            let is_grant = is_added(rule) && !rule.is_deny();
+            let stale = Vec::from_iter(common_actions().filter(|it| is_grant && is_stale(it)));
+            has_changed |= !stale.is_empty();
+            statements.extend(remove_actions(rule, &stale, policy.kind).map(|rule| rule.json));
+        }
+        let mut document = policy.frame.clone();
+        document["Statement"] = statements.into();
+        has_changed.then(|| document.to_string())
+    }
+
+    /// Returns whether `rules` together allow `action` on MinIO for every request in `clause`.
+    fn implies(&self, rules: &[&Rule], action: Action, clause: &Clause, adds: bool) -> bool {
+        let is_met = |need: &Need| {
+            let Need::Allowed(needed) = *need else {
+                return true;
+            };
+            let on_minio = |rule: &&Rule| rule.on_minio(needed, sees_tags(action));
+            let allowed = Vec::from_iter(rules.iter().filter_map(on_minio));
+            clause.without(&allowed).is_none()
+        };
+        let alternatives = self.alternatives(action, adds);
+        alternatives.iter().any(|needs| needs.iter().all(is_met))
+    }
+
     fn with_statements(&self, statements: Vec<Value>) -> Option<String> {
         (!statements.is_empty()).then(|| {
             let mut document = self.frame.clone();
@@ -159,30 +196,21 @@ impl MinioPolicy {
     /// Returns the actions that `rule` allows although the policy did not on MinIO, or with `adds`,
     /// that it denies because its `NotAction` only implies them.
     fn find_excess(&self, rule: &Rule, adds: bool) -> Vec<Action> {
+        let allows = Vec::from_iter(self.rules.iter().filter(|rule| !rule.is_deny()));
         let is_excess = |action: &Action| {
             let Some(clause) = rule.on_sarsen(*action) else {
                 return false;
             };
-            let alternatives = self.alternatives(*action, adds);
             if rule.is_deny() {
+                let alternatives = self.alternatives(*action, adds);
                 let is_exempt = |need: &Need| !rule.minio_actions.contains(need.action());
                 return adds
                     && rule.json.get("NotAction").is_some()
                     && !alternatives.is_empty()
                     && alternatives.iter().flatten().all(is_exempt);
             }
-            let is_met = |need: &Need| {
-                let Need::Allowed(needed) = *need else {
-                    return true;
-                };
-                let on_minio = |rule: &Rule| rule.on_minio(needed, sees_tags(*action));
-                let allowing = self.rules.iter().filter(|rule| !rule.is_deny());
-                clause.without(&on_minio(rule)).is_none()
-                    || clause
-                        .without(&Vec::from_iter(allowing.filter_map(on_minio)))
-                        .is_none()
-            };
-            !alternatives.iter().any(|needs| needs.iter().all(is_met))
+            !self.implies(&[rule], *action, &clause, adds)
+                && !self.implies(&allows, *action, &clause, adds)
         };
         common_actions().filter(is_excess).collect()
     }
@@ -243,6 +271,12 @@ impl MinioPolicy {
         }
         additions
     }
+}
+
+/// Returns whether [`MinioPolicy::translate`] has added a statement.
+fn is_added(rule: &Rule) -> bool {
+    let sid = rule.json["Sid"].as_str().unwrap_or_default();
+    sid.trim_start_matches(ANONYMOUS_ONLY_SID) == IMPLIED_SID
 }
 
 /// Limits statements to anonymous callers, as MinIO does. Returns whether it has changed any.
