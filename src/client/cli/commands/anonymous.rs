@@ -349,7 +349,12 @@ fn with_permission(mut policy: Value, target: &RemotePath, permission: Permissio
     let is_replaced = |statement: &Value| {
         let matches_bucket =
             is_only(&statement["Resource"], &bucket) && statement["Condition"] == condition;
-        is_public_allow(statement) && (matches_bucket || is_only(&statement["Resource"], &objects))
+        let resources = &statement["Resource"];
+        let matches_objects = contains_value(resources, &objects)
+            && as_list(resources)
+                .iter()
+                .all(|arn| *arn == objects || *arn == bucket);
+        is_public_allow(statement) && (matches_bucket || matches_objects)
     };
     let mut statements = as_list(&policy["Statement"]).to_vec();
     statements.retain(|statement| !is_replaced(statement));
