@@ -692,6 +692,15 @@ impl Settings {
                     };
                     reporter.report(FindingKind::Warning, setting, message);
                 }
+                Action::KeepConflict
+                    if self.follows_revocations
+                        && !state
+                            .is_untouched(&setting.to_string(), self.source.value(setting)) =>
+                {
+                    let message = "was changed on both sides, and the target's value stays in \
+                                   force. It may grant what the source has revoked; compare them";
+                    reporter.report(FindingKind::Difference, setting, message);
+                }
                 Action::KeepConflict => {
                     let kind = match own {
                         OwnData::Keep => FindingKind::Warning,
