@@ -8,7 +8,8 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use openraft::ServerState;
-use tokio::time::{Instant, sleep};
+use support::next_tick;
+use tokio::time::{Instant, sleep_until};
 
 use crate::handle::ClusterState;
 
@@ -90,18 +91,18 @@ pub(crate) async fn election_loop(cluster_state: Weak<ClusterState>) {
             election_timeout(latency, timer.elections, random)
                 .saturating_sub(timer.reset_at.elapsed())
         };
-        let mut delay = CHECK_INTERVAL;
+        let mut next_check = next_tick(CHECK_INTERVAL);
         let is_due = remaining.is_zero() || is_only_voter && role == ServerState::Follower;
         if !is_due {
-            delay = delay.min(remaining);
+            next_check = next_check.min(Instant::now() + remaining);
         } else if cluster_state.may_lead() && !cluster_state.log.is_saving_vote() {
             // This fails only if Raft has stopped, which `wait_stopped` reports.
             let _ = cluster_state.raft.trigger().elect(true).await;
             random = draw();
-            delay = JITTER + 2 * latency;
+            next_check = Instant::now() + JITTER + 2 * latency;
         }
         drop(cluster_state);
-        sleep(delay).await;
+        sleep_until(next_check).await;
     }
 }
 

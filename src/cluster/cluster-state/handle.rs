@@ -13,6 +13,7 @@ use openraft::{
     BasicNode, Config, Instant as _, RaftMetrics, ReadPolicy, ServerState, SnapshotPolicy,
 };
 use parking_lot::Mutex;
+use support::tick;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
 use types::{BucketId, DriveId, Epoch, Timestamp};
@@ -927,7 +928,7 @@ impl ClusterState {
 /// Runs a barrier every second, so that the staleness of the view is known.
 async fn refresh_loop(cluster_state: Weak<ClusterState>) {
     loop {
-        sleep(REFRESH_INTERVAL).await;
+        tick(REFRESH_INTERVAL).await;
         let Some(cluster_state) = cluster_state.upgrade() else {
             return;
         };

@@ -5,6 +5,7 @@ use std::sync::Weak;
 use std::time::Duration;
 
 use proto::raft::ProbeResponse;
+use support::tick;
 use tokio::time::{Instant, sleep};
 use types::Timestamp;
 
@@ -24,12 +25,11 @@ pub(crate) async fn probe_loop(cluster_state: Weak<ClusterState>, peer: u64) {
         let responded = cluster_state.probe(peer).await;
         cluster_state.evaluate_links();
         drop(cluster_state);
-        sleep(if responded {
-            PROBE_INTERVAL
+        if responded {
+            tick(PROBE_INTERVAL).await;
         } else {
-            PROBE_RETRY_DELAY
-        })
-        .await;
+            sleep(PROBE_RETRY_DELAY).await;
+        }
     }
 }
 

@@ -14,6 +14,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use layout::Labels;
 use openraft::{BasicNode, ChangeMembers};
+use support::tick;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::error::Error;
@@ -76,7 +77,7 @@ pub(crate) async fn membership_loop(cluster_state: Weak<ClusterState>) {
             if let Err(error) = cluster_state.try_join(&mut can_bootstrap_since).await {
                 tracing::warn!(%error, "failed to join the Raft group; retrying");
             }
-            JOIN_RETRY_DELAY
+            sleep(JOIN_RETRY_DELAY)
         } else {
             let time_limit = cluster_state.scaled(RECONCILE_TIMEOUT);
             if cluster_state.is_leader()
@@ -85,10 +86,10 @@ pub(crate) async fn membership_loop(cluster_state: Weak<ClusterState>) {
             {
                 tracing::warn!(%error, "failed to change the Raft membership; retrying");
             }
-            RECONCILE_INTERVAL
+            tick(RECONCILE_INTERVAL)
         };
         drop(cluster_state);
-        sleep(delay).await;
+        delay.await;
     }
 }
 

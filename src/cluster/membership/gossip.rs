@@ -9,9 +9,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use support::next_tick;
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
-use tokio::time::{MissedTickBehavior, interval};
+use tokio::time::{Instant, MissedTickBehavior, interval};
 use tracing::debug;
 use types::{NodeId, StartId};
 
@@ -178,8 +179,11 @@ async fn run_rounds(
     let mut ticks = interval(GOSSIP_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
-        ticks.tick().await;
+        let due = ticks.tick().await;
         let mut state = state.lock();
+        if state.is_calm {
+            ticks.reset_at(next_round(due));
+        }
         state.records.start_round();
         let has_changed = state.publish_status() | state.update_peers();
         let partners = state.choose_partners();
@@ -192,6 +196,28 @@ async fn run_rounds(
         for partner in partners {
             outbox.send(partner, syn.clone());
         }
+    }
+}
+
+/// Returns when the round after the one that was `due` starts.
+///
+/// Rounds measure silence, so none may be cut short. They only drift toward the ticks of the other
+/// periodic tasks, by a millisecond each.
+fn next_round(due: Instant) -> Instant {
+    const DRIFT: Duration = Duration::from_millis(1);
+    /// How late tokio lets an interval be before it moves the following ticks.
+    const DELAY_MAX: Duration = Duration::from_millis(5);
+    let started = if due.elapsed() > DELAY_MAX {
+        Instant::now()
+    } else {
+        due
+    };
+    let next = started + GOSSIP_INTERVAL;
+    let tick = next_tick(GOSSIP_INTERVAL);
+    if (next - DRIFT..=next + DRIFT).contains(&tick) {
+        tick
+    } else {
+        next + DRIFT
     }
 }
 

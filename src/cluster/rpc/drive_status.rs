@@ -7,6 +7,7 @@ use std::time::Duration;
 use drive::Drive;
 use prost::Message;
 use proto::codec;
+use support::next_tick;
 use tokio::time::{Instant, sleep_until};
 
 use crate::server::RpcServer;
@@ -17,7 +18,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
 const WAIT_MAX: Duration = Duration::from_secs(10);
 
 impl RpcServer {
-    /// Returns the drives' status when it changes, or when the request's wait has passed.
+    /// Returns the drives' status when it changes, or at the last sample within the request's wait.
     pub(crate) async fn list_drives(
         &self,
         request: proto::ListDrivesRequest,
@@ -27,14 +28,13 @@ impl RpcServer {
         loop {
             let mut response = self.drive_states();
             let now = Instant::now();
-            if response.digest != request.known_digest || now >= deadline {
+            // All requests sample and end at the same instants, so that more peers add no wake-ups.
+            let next_sample = next_tick(SAMPLE_INTERVAL);
+            if response.digest != request.known_digest || next_sample > deadline {
                 response.waited_us = u64::try_from((now - started).as_micros()).unwrap_or(u64::MAX);
                 return response;
             }
-            // All requests sample at the same instants, so that more peers add no wake-ups.
-            let phase = (now - self.created_at).as_nanos() % SAMPLE_INTERVAL.as_nanos();
-            let phase = Duration::from_nanos(u64::try_from(phase).unwrap_or(0));
-            sleep_until(deadline.min(now + SAMPLE_INTERVAL.saturating_sub(phase))).await;
+            sleep_until(next_sample).await;
         }
     }
 

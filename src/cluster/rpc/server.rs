@@ -70,7 +70,6 @@ pub trait RpcHandler<R: Call>: Send + Sync + 'static {
 /// are rejected until then.
 pub struct RpcServer {
     local_node: NodeId,
-    pub(crate) created_at: tokio::time::Instant,
     /// An `Arc<dyn RpcHandler<R>>` for each request type `R`.
     services: RwLock<BTreeMap<TypeId, Box<dyn Any + Send + Sync>>>,
     drives: RwLock<BTreeMap<u16, Arc<dyn Drive>>>,
@@ -89,7 +88,6 @@ impl RpcServer {
     pub fn new(local_node: NodeId) -> Arc<Self> {
         Arc::new(Self {
             local_node,
-            created_at: tokio::time::Instant::now(),
             services: RwLock::default(),
             drives: RwLock::default(),
             admissions: AdmittedDrives::default(),

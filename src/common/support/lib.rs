@@ -6,6 +6,7 @@ mod log_limit;
 mod rate_limit;
 mod s2;
 mod text_file;
+mod ticks;
 
 pub use atomic_file::{AtomicFile, sync_parent, write_atomic};
 pub use backoff::Backoff;
@@ -15,3 +16,4 @@ pub use s2::{S2_MAGIC, S2Reader, decode_s2_chunk, s2_chunk_len};
 pub use text_file::{
     check_decoded, decode_commented, decode_text, read_pem_file, read_text, read_text_file,
 };
+pub use ticks::{next_tick, tick};

@@ -24,8 +24,9 @@ use server_telemetry::metrics::{BucketMetrics, Usage};
 pub use slot_bytes::{UnknownSlotUsage, bytes_per_position};
 pub(crate) use stored_parity::CommittedParities;
 pub use stored_parity::{StoredParity, track_stored_parity};
+use support::tick;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 use types::{BucketId, BucketUsage, NodeId, QuotaCharge, Timestamp};
 
 use crate::node_admin_client::NodeAdminClient;
@@ -320,13 +321,15 @@ pub fn follow_leader(
                     due = Instant::now() + METRICS_FETCH_INTERVAL;
                 }
             }
-            sleep(QUOTA_FETCH_INTERVAL).await;
+            tick(QUOTA_FETCH_INTERVAL).await;
         }
     })
 }
 
 #[cfg(test)]
 mod tests {
+    use tokio::time::sleep;
+
     use super::*;
 
     #[tokio::test(start_paused = true)]

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use cluster_state::{CaVersion, Command};
 use futures_util::future::BoxFuture;
-use tokio::time::{Instant, sleep};
+use support::tick;
+use tokio::time::Instant;
 
 use crate::local_node::LocalNode;
 
@@ -40,7 +41,7 @@ pub fn run(node: Arc<LocalNode>) -> BoxFuture<'static, ()> {
             {
                 tracing::debug!(%error, "failed to update the node CA; retrying");
             }
-            sleep(POLL_INTERVAL).await;
+            tick(POLL_INTERVAL).await;
         }
     })
 }

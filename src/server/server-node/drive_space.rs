@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use membership::NodeDriveStatus;
 use server_host::space::is_nearly_full;
 use store::DriveSpace;
-use tokio::time::sleep;
+use support::tick;
 
 use crate::drives::sharing::{SpaceShare, space_shares};
 use crate::local_node::LocalNode;
@@ -24,7 +24,7 @@ pub fn run(node: Arc<LocalNode>) -> BoxFuture<'static, ()> {
             let reports = node.drive_reports();
             report_to_relocator(&node, &reports);
             report_to_queue(&node, &reports);
-            sleep(REPORT_INTERVAL).await;
+            tick(REPORT_INTERVAL).await;
         }
     })
 }

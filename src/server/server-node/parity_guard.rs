@@ -14,7 +14,7 @@ use futures_util::future::BoxFuture;
 use placement::{ConfiguredParity, Parity};
 use settings::Settings;
 use settings::table::storage_class;
-use tokio::time::sleep;
+use support::tick;
 use types::Geometry;
 
 use crate::local_node::LocalNode;
@@ -114,7 +114,7 @@ pub fn record_parity(node: Arc<LocalNode>) -> BoxFuture<'static, ()> {
                     tracing::debug!(%error, "failed to record the parity of new objects; will retry");
                 }
             }
-            sleep(POLL_INTERVAL).await;
+            tick(POLL_INTERVAL).await;
         }
     })
 }

@@ -7,7 +7,8 @@ use admin_types::tenants::Activity;
 use futures_util::future::join_all;
 use proto::Method;
 use proto::admin::{ActivityRequest, JsonDocument, RateClaimsRequest, Request};
-use tokio::time::{Instant, sleep};
+use support::tick;
+use tokio::time::Instant;
 
 use crate::local_node::LocalNode;
 use crate::node_admin_client::NodeAdminClient;
@@ -24,7 +25,11 @@ pub fn spawn(node: &Arc<LocalNode>) {
         let meters = admission.meters();
         let mut sampled = Instant::now();
         loop {
-            sleep(SAMPLE_INTERVAL).await;
+            tick(SAMPLE_INTERVAL).await;
+            // A short sample would turn a burst into a high rate.
+            if sampled.elapsed() < SAMPLE_INTERVAL / 2 {
+                continue;
+            }
             meters.sample(sampled.elapsed(), &cluster_state.view().rate_limits);
             sampled = Instant::now();
             let claims = match &client {

@@ -11,9 +11,8 @@ use futures_util::future::BoxFuture;
 use layout::{DriveFacts, Edits, Facts, Layout, LayoutChange, RepairPolicy};
 use maintenance::MaintenanceConfigWatch;
 use rollout::RolloutState;
-use support::Backoff;
+use support::{Backoff, tick};
 use tokio::task::spawn_blocking;
-use tokio::time::sleep;
 
 use crate::layout_facts::{measure, observe};
 use crate::local_node::{LayoutReport, LocalNode};
@@ -35,7 +34,7 @@ pub fn run(node: Arc<LocalNode>, config: MaintenanceConfigWatch) -> BoxFuture<'s
     Box::pin(async move {
         let mut monitor = LayoutMonitor::default();
         loop {
-            sleep(POLL_INTERVAL).await;
+            tick(POLL_INTERVAL).await;
             let state = node.cluster_state.view();
             if node.cluster_state.is_leader() && state.layout.is_confirmed(state.generation) {
                 monitor

@@ -10,7 +10,8 @@ use health::WriteBlocker;
 use membership::Member;
 use server_telemetry::health::Phase;
 use server_telemetry::router::MonitoredNode;
-use tokio::time::{Instant, sleep};
+use support::tick;
+use tokio::time::Instant;
 
 use crate::local_node::LocalNode;
 
@@ -44,7 +45,7 @@ pub fn run(node: Arc<LocalNode>) -> BoxFuture<'static, ()> {
             polls_until_healed: HEALED_POLLS,
         };
         loop {
-            sleep(POLL_INTERVAL).await;
+            tick(POLL_INTERVAL).await;
             let health = node.health();
             if health.phase == Phase::Draining {
                 return;

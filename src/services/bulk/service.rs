@@ -13,9 +13,10 @@ use http_client::CertVerifier;
 use maintenance::JobRunner;
 use s3_client::{Endpoint, Error, S3Client, TransportOptions};
 use s3_types::{ErrorCode, S3Error};
+use support::next_tick;
 use tokio::io::DuplexStream;
 use tokio::task::{AbortHandle, JoinSet};
-use tokio::time::{sleep, timeout};
+use tokio::time::{sleep, timeout, timeout_at};
 
 use crate::copy::WriteCheck;
 use crate::execute::{CONCURRENT_KEYS, Executor};
@@ -110,7 +111,7 @@ impl BulkService {
                         );
                     }
                 }
-                if let Ok(Err(_)) = timeout(POLL_INTERVAL, applied.changed()).await {
+                if let Ok(Err(_)) = timeout_at(next_tick(POLL_INTERVAL), applied.changed()).await {
                     return;
                 }
             }

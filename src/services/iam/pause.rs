@@ -6,7 +6,8 @@
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep};
+use support::tick;
+use tokio::time::Instant;
 
 /// Shorter pauses are harmless: a change waits at least this long for a node before it is
 /// acknowledged.
@@ -28,7 +29,7 @@ impl PauseDetector {
     pub(crate) async fn run(&self) {
         self.0.lock().last_tick = Some(Instant::now());
         loop {
-            sleep(TICK_INTERVAL).await;
+            tick(TICK_INTERVAL).await;
             self.tick();
         }
     }

@@ -7,7 +7,8 @@ use std::time::Duration;
 use admin_types::jobs::JobKind;
 use serde::{Deserialize, Serialize};
 use store::{AbortedPage, Store};
-use tokio::time::{Instant, sleep};
+use support::tick;
+use tokio::time::Instant;
 use types::Timestamp;
 
 use crate::runner::checkpoint::LocalCheckpoint;
@@ -79,7 +80,7 @@ impl Job for ExpiryJob<'_> {
                 }
                 progress.set_waiting("the clocks of a majority of nodes");
             }
-            sleep(config.poll_interval).await;
+            tick(config.poll_interval).await;
         }
     }
 

@@ -7,7 +7,7 @@ use std::time::Duration;
 use admin_types::jobs::JobKind;
 use futures_util::future::join;
 use store::{HealScan, ScanStats, Store};
-use support::Backoff;
+use support::{Backoff, tick};
 use tokio::time::{Instant, sleep};
 use types::Slot;
 
@@ -111,7 +111,7 @@ pub(crate) async fn run(runner: Arc<JobRunner>, store: Arc<Store>, stats: Arc<Ma
 /// can take hours.
 async fn persist_unhealed(store: &Store, config_rx: &MaintenanceConfigWatch) {
     loop {
-        sleep(config_rx.current().poll_interval).await;
+        tick(config_rx.current().poll_interval).await;
         store.healer().save_unhealed().await;
     }
 }
@@ -206,7 +206,7 @@ impl Job for HealScanJob<'_> {
             if self.schedule.due {
                 progress.set_waiting("the next attempt to heal all keys on all drives");
             }
-            sleep(self.poll_interval).await;
+            tick(self.poll_interval).await;
         }
         self.stats.set_heal_complete(false);
         self.stats.set_scan_progress(done, Duration::ZERO);

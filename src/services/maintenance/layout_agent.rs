@@ -17,8 +17,9 @@ use futures_util::future::{BoxFuture, join4};
 use futures_util::stream::FuturesUnordered;
 use layout::{DriveHealth, Layout, LayoutChange, NodeView, RowRef, Step};
 use store::{Mover, Store};
+use support::{next_tick, tick};
 use tokio::sync::Mutex;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
 use types::{Epoch, NodeId};
 
 use crate::runner::JobRunner;
@@ -132,7 +133,7 @@ impl Agent {
                 }
             }
         };
-        let _ = timeout(POLL_INTERVAL, changed).await;
+        let _ = timeout_at(next_tick(POLL_INTERVAL), changed).await;
     }
 
     /// Waits until the store has applied a revision.
@@ -186,7 +187,7 @@ impl Agent {
                     self.propose_step(step, rows).await;
                 }
             }
-            sleep(POLL_INTERVAL).await;
+            tick(POLL_INTERVAL).await;
         }
     }
 
@@ -205,7 +206,7 @@ impl Agent {
                         tracing::info!(width = state.layout.width, "finished the change of width");
                     }
                 }
-                None => sleep(POLL_INTERVAL).await,
+                None => tick(POLL_INTERVAL).await,
             }
         }
     }
@@ -213,15 +214,17 @@ impl Agent {
     async fn run_drive_tasks(&self) {
         let mut running = FuturesUnordered::new();
         let mut busy = BTreeSet::new();
-        let mut ticks = tokio::time::interval(POLL_INTERVAL);
-        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+        let mut due = Instant::now();
         loop {
             tokio::select! {
                 biased;
                 Some(task) = running.next() => drop(busy.remove(&task)),
-                _ = ticks.tick() => for task in self.drive_tasks().into_iter().filter(|task| busy.insert(*task)) {
-                    running.push(self.run_drive_task(task));
-                },
+                () = sleep_until(due) => {
+                    due = next_tick(POLL_INTERVAL);
+                    for task in self.drive_tasks().into_iter().filter(|task| busy.insert(*task)) {
+                        running.push(self.run_drive_task(task));
+                    }
+                }
             }
         }
     }

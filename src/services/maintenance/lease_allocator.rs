@@ -6,8 +6,9 @@ use std::time::Duration;
 
 use cluster_state::{ClusterState, Command, LeaseGrant, State};
 use placement::{LeaseholderId, balance_leases};
+use support::tick;
 use tokio::sync::watch;
-use tokio::time::{Instant, MissedTickBehavior, interval};
+use tokio::time::Instant;
 use types::{NodeId, Slot, StartId};
 
 /// How often leases are checked in the absence of membership changes.
@@ -24,29 +25,29 @@ pub async fn run_lease_allocator(
     serving: impl Fn() -> Vec<LeaseholderId>,
     mut changes: watch::Receiver<u64>,
 ) {
-    let mut ticks = interval(POLL_INTERVAL);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut live = Vec::new();
     let mut stable_since = Instant::now();
+    // The applied index at which the leases last suited the live processes.
+    let mut balanced_at = None;
     loop {
         tokio::select! {
-            _ = ticks.tick() => {}
+            () = tick(POLL_INTERVAL) => {}
             changed = changes.changed() => if changed.is_err() { return },
         }
         let current = serving();
         if current != live {
             live = current;
             stable_since = Instant::now();
+            balanced_at = None;
         }
-        if !cluster_state.is_leader() || live.is_empty() {
+        let applied = Some(*cluster_state.watch_applied().borrow());
+        if !cluster_state.is_leader() || live.is_empty() || balanced_at == applied {
             continue;
         }
-        let grants = plan_grants(
-            &cluster_state.view(),
-            &live,
-            stable_since.elapsed() >= REBALANCE_DELAY,
-        );
+        let is_stable = stable_since.elapsed() >= REBALANCE_DELAY;
+        let grants = plan_grants(&cluster_state.view(), &live, is_stable);
         if grants.is_empty() {
+            balanced_at = applied.filter(|_| is_stable);
             continue;
         }
         let slots: usize = grants.iter().map(|grant| grant.slots.len()).sum();

@@ -11,6 +11,7 @@ use std::time::Duration;
 use cluster_state::{ClusterState, Command, LeaseGrant, State};
 use futures_util::future::{BoxFuture, join};
 use store::Store;
+use support::tick;
 use tokio::time::{Instant, sleep};
 use types::Slot;
 
@@ -71,7 +72,7 @@ async fn renew_for_backlog(cluster_state: &ClusterState, store: &Store, stats: &
 async fn renew_on_request(cluster_state: &ClusterState, store: &Store) {
     let mut busy_until = Instant::now();
     loop {
-        sleep(REQUEST_POLL_INTERVAL).await;
+        tick(REQUEST_POLL_INTERVAL).await;
         let now = Instant::now();
         let is_allowed = busy_until < now + REQUEST_INTERVAL * REQUEST_BURST;
         if store.counters().take_renewal_request()

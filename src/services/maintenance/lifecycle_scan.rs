@@ -14,6 +14,7 @@ use futures_util::future::BoxFuture;
 use lifecycle::Rules;
 use serde::{Deserialize, Serialize};
 use store::{ExpiryPage, ExpiryScan, ScanPosition, Store};
+use support::tick;
 use tokio::time::{Instant, sleep};
 use types::BucketId;
 
@@ -154,7 +155,7 @@ impl Job for LifecycleJob {
                 break;
             }
             if !rules.is_empty() || changes.changed().await.is_err() {
-                sleep(POLL_INTERVAL).await;
+                tick(POLL_INTERVAL).await;
             }
         }
         while self.store.expirer().clock().is_none() {

@@ -16,6 +16,7 @@ use futures_util::future::{BoxFuture, FutureExt, join3};
 use futures_util::stream::{self, StreamExt};
 use parking_lot::Mutex;
 use store::{ParityCandidate, ParityLimits, Reencoder, Store};
+use support::tick;
 use tokio::time::{Instant, sleep};
 use types::Geometry;
 
@@ -160,7 +161,7 @@ impl NamespaceParity<'_> {
             if let Err(error) = has_work.save(self.store, is_pending).await {
                 tracing::debug!(%error, "failed to save the checkpoint of the parity job");
             }
-            sleep(POLL_INTERVAL).await;
+            tick(POLL_INTERVAL).await;
         }
     }
 
@@ -234,7 +235,7 @@ impl Job for ReclaimJob<'_> {
         let namespace = self.0;
         while namespace.reencoder.tracked_len() == 0 || !namespace.may_reclaim() {
             progress.finish_pass();
-            sleep(POLL_INTERVAL).await;
+            tick(POLL_INTERVAL).await;
         }
         let done = if progress.is_in_pass() {
             progress.done()

@@ -7,7 +7,7 @@ use std::time::Duration;
 use admin_types::jobs::JobKind;
 use futures_util::FutureExt;
 use store::{Rebuild, RebuildStep, Store};
-use support::Backoff;
+use support::{Backoff, tick};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
 
@@ -57,7 +57,7 @@ async fn run_namespace(
     };
     loop {
         while !store.healer().needs_rebuild(namespace) {
-            sleep(runner.config.current().poll_interval).await;
+            tick(runner.config.current().poll_interval).await;
         }
         runner
             .run_alone(JobKind::Heal, "rebuild", create_job().await)

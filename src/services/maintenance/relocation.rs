@@ -8,8 +8,8 @@ use cluster_state::{ClusterState, Command};
 use futures_util::future::BoxFuture;
 use layout::{LayoutChange, RelocationStats};
 use store::{RelocationPass, Store};
-use support::Backoff;
-use tokio::time::{Instant, sleep};
+use support::{Backoff, tick};
+use tokio::time::Instant;
 use types::{Epoch, Slot};
 
 use crate::runner::checkpoint::{IndexPosition, LocalCheckpoint};
@@ -70,7 +70,7 @@ impl RelocationJob<'_> {
 impl Job for RelocationJob<'_> {
     async fn wait_for_work(&mut self, progress: &Progress) -> Result<(), JobError> {
         while self.pass.is_none() {
-            sleep(self.poll_interval).await;
+            tick(self.poll_interval).await;
             if !self.store.relocator().has_work() {
                 self.backoff.reset();
                 self.not_before = Instant::now();

@@ -28,6 +28,7 @@ use crypto::{CryptoError, Envelope, EnvelopeKind, WrappedKey};
 use futures_util::future::{BoxFuture, join, join_all, select};
 use kms::Keyring;
 use store::{HealDepth, ObjectMetadata, Store};
+use support::tick;
 use tokio::time::sleep;
 use types::{BucketId, ObjectKey, RecordHeader, SequenceNumber, VersionId};
 
@@ -167,7 +168,7 @@ impl Rewrapper {
     pub fn run(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             loop {
-                sleep(POLL_INTERVAL).await;
+                tick(POLL_INTERVAL).await;
                 let state = self.cluster_state.view();
                 let next = state.keys.jobs.iter().find(|(_, job)| job.is_running());
                 if let Some((id, job)) = next.filter(|_| self.cluster_state.is_leader()) {

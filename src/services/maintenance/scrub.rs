@@ -12,6 +12,7 @@ use futures_util::future::{BoxFuture, FutureExt, join_all, select};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use store::{Scrub, Store};
+use support::tick;
 use tokio::time::{Instant, sleep};
 
 use crate::config::MaintenanceConfig;
@@ -94,7 +95,7 @@ impl Scrubber {
     fn wait_for_assignment(&self, set: usize, is_assigned: bool) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             while self.store.expirer().assigned_sets().contains(&set) != is_assigned {
-                sleep(self.runner.config.current().poll_interval).await;
+                tick(self.runner.config.current().poll_interval).await;
             }
         })
     }
@@ -112,7 +113,7 @@ impl Scrubber {
                 self.stats.record_scrub_end();
                 counted = finished;
             }
-            sleep(self.runner.config.current().poll_interval).await;
+            tick(self.runner.config.current().poll_interval).await;
         }
     }
 

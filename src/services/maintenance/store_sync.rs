@@ -7,8 +7,9 @@ use cluster_state::{ChangeToken, ClusterState, Command, Lease, LeaseGrant, State
 use futures_util::future::BoxFuture;
 use layout::{Admission, Layout};
 use store::Store;
+use support::next_tick;
 use tokio::sync::watch;
-use tokio::time::{interval, timeout};
+use tokio::time::{Instant, sleep_until, timeout};
 use types::{Epoch, NodeId, Slot, StartId};
 
 /// How often to check for leases that drives have rejected.
@@ -82,14 +83,17 @@ impl StoreSync {
     ) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let mut changes = cluster_state.watch_applied();
-            let mut ticks = interval(LEASE_CHECK_INTERVAL);
+            let mut due = Instant::now();
             loop {
                 let applied = *changes.borrow_and_update();
                 self.apply(&cluster_state.view(), &store);
                 synced_index.send_replace(applied);
                 tokio::select! {
                     changed = changes.changed() => if changed.is_err() { return },
-                    _ = ticks.tick() => self.renew_lost_leases(&cluster_state, &store).await,
+                    () = sleep_until(due) => {
+                        due = next_tick(LEASE_CHECK_INTERVAL);
+                        self.renew_lost_leases(&cluster_state, &store).await;
+                    }
                 }
             }
         })

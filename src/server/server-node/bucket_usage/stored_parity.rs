@@ -10,6 +10,7 @@ use std::time::Duration;
 use drive::{Drive, KeySpace, Namespaced, RecordKey, Scan, VersionSelector};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use support::tick;
 use tokio::time::{Instant, sleep};
 use types::{BucketId, Epoch, RecordHeader, RecordKind};
 
@@ -176,8 +177,9 @@ pub fn track_stored_parity(node: Arc<LocalNode>) -> BoxFuture<'static, ()> {
                         continue;
                     }
                 }
+                sleep(started.elapsed() * PAUSE_PER_READ_TIME).await;
             }
-            sleep(POLL_INTERVAL.max(started.elapsed() * PAUSE_PER_READ_TIME)).await;
+            tick(POLL_INTERVAL).await;
         }
     })
 }

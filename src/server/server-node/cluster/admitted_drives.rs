@@ -8,7 +8,8 @@ use cluster_state::{ClusterState, State};
 use drive::Drive;
 use rpc::{Admission, Peers, RpcServer};
 use store::Store;
-use tokio::time::{Instant, timeout};
+use support::next_tick;
+use tokio::time::{Instant, timeout_at};
 use types::{DriveId, Epoch};
 
 use crate::cluster::handle::StatusPublisher;
@@ -69,7 +70,7 @@ pub(crate) fn follow(
             } else {
                 RENEWAL_INTERVAL
             };
-            if let Ok(Err(_)) = timeout(interval, changes.changed()).await {
+            if let Ok(Err(_)) = timeout_at(next_tick(interval), changes.changed()).await {
                 return;
             }
         }

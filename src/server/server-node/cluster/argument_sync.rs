@@ -13,7 +13,8 @@ use cluster_state::State;
 use futures_util::future::BoxFuture;
 use layout::{DriveRole, Edits, Labels, Layout};
 use serde::{Deserialize, Serialize};
-use tokio::time::{Instant, sleep};
+use support::tick;
+use tokio::time::Instant;
 
 use crate::cluster::registry::{Arguments, Code, Registry, short_hash};
 use crate::cluster::registry_admin::{
@@ -169,7 +170,7 @@ pub fn follow_arguments(node: Arc<LocalNode>) -> BoxFuture<'static, ()> {
                 .iter()
                 .filter(|notice| !logged.contains(notice))
                 .for_each(Notice::log);
-            sleep(POLL_INTERVAL).await;
+            tick(POLL_INTERVAL).await;
         }
     })
 }

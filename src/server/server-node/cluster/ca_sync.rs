@@ -14,6 +14,7 @@ use futures_util::{FutureExt, StreamExt};
 use proto::Message;
 use proto::bootstrap::NodeCaResponse;
 use rpc::{JOIN_ALPN, JoinError, Peers, Probe};
+use support::tick;
 use tokio::time::{Instant, sleep};
 use types::NodeId;
 
@@ -88,7 +89,7 @@ impl CaSync {
     /// Probes the peers without a connection, and all peers while certificates are reissued.
     pub(crate) async fn run(mut self, peers: Arc<Peers>) {
         loop {
-            sleep(PROBE_INTERVAL).await;
+            tick(PROBE_INTERVAL).await;
             let version = self.ca.version();
             let is_reissuing = version.phase() == CaPhase::Reissuing;
             let probes = self.probe(

@@ -11,8 +11,9 @@ use layout::{DriveRole, Layout};
 use rpc::RpcServer;
 use server_host::shutdown::ServiceControl;
 use store::Store;
+use support::next_tick;
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep, timeout_at};
 use types::DriveId;
 
 use crate::cluster::registry::Registry;
@@ -145,7 +146,7 @@ impl DriveSync {
             {
                 commit_registry(&self.cluster_state, &state, &next).await;
             }
-            if let Ok(Err(_)) = timeout(POLL_INTERVAL, changes.changed()).await {
+            if let Ok(Err(_)) = timeout_at(next_tick(POLL_INTERVAL), changes.changed()).await {
                 return;
             }
         }

@@ -16,8 +16,9 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use proto::bootstrap::NodeCaResponse;
 use rpc::{CertificateAuthority, Credentials};
+use support::next_tick;
 use tokio::task::spawn_blocking;
-use tokio::time::timeout;
+use tokio::time::{timeout, timeout_at};
 use types::DriveId;
 
 use crate::drives::discovery::Topology;
@@ -244,7 +245,7 @@ impl CaManager {
         loop {
             self.adopt(&cluster_state.view().node_ca, "cluster state");
             self.store(&mut copies).await;
-            if let Ok(Err(_)) = timeout(POLL_INTERVAL, changes.changed()).await {
+            if let Ok(Err(_)) = timeout_at(next_tick(POLL_INTERVAL), changes.changed()).await {
                 return;
             }
         }

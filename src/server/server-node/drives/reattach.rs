@@ -15,10 +15,10 @@ use drive::{Drive, Identity, LocalDrive, Options, PathState, RebuildState, Statu
 use server_host::fs_check::unsupported_fs;
 use server_host::shutdown::ServiceControl;
 use store::Store;
-use support::Backoff;
+use support::{Backoff, tick};
 use tokio::sync::{Mutex, oneshot};
 use tokio::task::{JoinSet, spawn_blocking};
-use tokio::time::{MissedTickBehavior, interval, sleep};
+use tokio::time::{MissedTickBehavior, interval};
 use types::DriveId;
 
 use crate::drives::activation::propagate_admission;
@@ -84,7 +84,7 @@ pub fn spawn_probes(monitor: &Arc<DriveMonitor>) -> JoinSet<()> {
                     ));
                 }
             }
-            sleep(ADDED_DRIVE_POLL_INTERVAL).await;
+            tick(ADDED_DRIVE_POLL_INTERVAL).await;
         }
     });
     tasks
@@ -97,7 +97,7 @@ async fn record_positions(topology: Arc<Topology>) {
         let topology = Arc::clone(&topology);
         let written = spawn_blocking(move || topology.store_drive_positions(stored));
         stored = written.await.ok();
-        sleep(PROBE_INTERVAL).await;
+        tick(PROBE_INTERVAL).await;
     }
 }
 

@@ -8,8 +8,8 @@ use admin_types::parity::ClassParity;
 use cluster_state::{ClusterState, StoredParity};
 use serde::{Deserialize, Serialize};
 use store::ParityPage;
-use support::Backoff;
-use tokio::time::{Instant, sleep};
+use support::{Backoff, tick};
+use tokio::time::Instant;
 use types::{BucketId, VersionId};
 
 use super::{NamespaceParity, POLL_INTERVAL, stored_parity};
@@ -165,7 +165,7 @@ impl Job for ScanJob<'_> {
                 Some(false) if self.namespace.may_reclaim() => return Ok(()),
                 Some(false) | None => progress.finish_pass(),
             }
-            sleep(POLL_INTERVAL).await;
+            tick(POLL_INTERVAL).await;
         }
     }
 

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use drive::{QueueEntry, QueueEntryId, QueueEntryKind, QueueWrite};
 use quorum::DriveMask;
-use tokio::time::{Instant, sleep};
+use support::tick;
+use tokio::time::Instant;
 use types::{Epoch, SequenceNumber};
 
 use crate::encoding::digest::md5_of;
@@ -101,7 +102,7 @@ impl DurableQueue {
                     );
                 }
             }
-            sleep(COLLECT_INTERVAL).await;
+            tick(COLLECT_INTERVAL).await;
         }
     }
 

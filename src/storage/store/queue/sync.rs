@@ -9,6 +9,7 @@ use std::time::Duration;
 use drive::{QueueEntry, QueueEntryId, QueueWrite, VersionSelector, Window};
 use futures_util::{StreamExt, stream};
 use quorum::{DriveMask, ProtocolRule, is_rule_disabled};
+use support::tick;
 use tokio::sync::MutexGuard;
 use tokio::time::{sleep, timeout};
 use types::{Slot, SlotMask};
@@ -77,7 +78,7 @@ impl DurableQueue {
                     sleep(LOAD_RETRY_DELAY).await;
                 }
             }
-            sleep(POLL_INTERVAL).await;
+            tick(POLL_INTERVAL).await;
             self.flush_namespace(namespace).await;
             if self.namespaces.snapshot().owner.id == namespace.id {
                 self.refill().await;

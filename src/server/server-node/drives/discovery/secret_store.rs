@@ -14,8 +14,9 @@ use drive::{BootstrapFile, Drive, FormatLevel};
 use futures_util::future::BoxFuture;
 use membership::Membership;
 use parking_lot::Mutex;
+use support::next_tick;
 use tokio::task::spawn_blocking;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, timeout_at};
 use types::DeploymentId;
 
 use crate::drives::discovery::secret_copies::{
@@ -138,7 +139,7 @@ pub fn maintain_secret_copies(
                 }
                 Some(())
             };
-            if timeout(POLL_INTERVAL, root_changes).await == Ok(None) {
+            if timeout_at(next_tick(POLL_INTERVAL), root_changes).await == Ok(None) {
                 return;
             }
         }
