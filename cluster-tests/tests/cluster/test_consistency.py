@@ -259,6 +259,8 @@ def test_info_reports_an_offline_node(lab):
         nodes = {server["endpoint"]: server for server in json.loads(observer.info())["servers"]}
         return nodes[victim.address]
 
+    uptime = victim_info()["uptime"]
+    wait_until("the uptime advances", lambda: uptime < victim_info()["uptime"] < uptime + 300)
     before = [drive["uuid"] for drive in victim_info()["drives"]]
     victim.kill()
     wait_until("the node is reported offline", lambda: victim_info()["state"] == "offline")

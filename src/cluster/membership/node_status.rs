@@ -32,8 +32,12 @@ pub struct NodeStatus {
     pub lacks_drives: bool,
     /// Whether it has had no recent client requests.
     pub idle: bool,
-    /// Its uptime in seconds.
+    /// Its uptime in seconds, unless it publishes [`Self::started_s`].
     pub uptime_s: u64,
+    /// When it started, in Unix seconds of cluster time. From format level 10 on, this replaces the
+    /// uptime, so that the status of an idle node does not change.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub started_s: Option<u64>,
     /// The nodes that it considers alive, including itself.
     pub live_nodes: BTreeSet<u64>,
     /// The index of the last Raft entry that it applied.

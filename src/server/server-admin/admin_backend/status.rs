@@ -80,9 +80,14 @@ impl ClusterAdmin {
             return BTreeMap::from([(topology.node_id, status)]);
         };
         let members = admin_client.members().view().into_iter();
+        let now_s = self.node.cluster_state.now().as_millis() / 1000;
+        let with_uptime = |status: NodeStatus| NodeStatus {
+            uptime_s: (status.started_s).map_or(status.uptime_s, |at| now_s.saturating_sub(at)),
+            ..status
+        };
         members
             .filter(|member| member.alive)
-            .map(|member| (member.node, member.status))
+            .map(|member| (member.node, with_uptime(member.status)))
             .collect()
     }
 

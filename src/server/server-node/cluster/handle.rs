@@ -11,8 +11,9 @@ use membership::{Membership, NodeHealStatus, NodeStatus};
 use placement::LeaseholderId;
 use rpc::{Peers, RpcServer};
 use server_http::client_load::ClientLoad;
+use support::next_tick;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, interval, sleep, timeout};
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::cluster::ResolvedConfig;
 use crate::cluster::argument_sync::Summary;
@@ -96,11 +97,16 @@ impl StatusPublisher {
             degraded: true,
             ..NodeHealStatus::default()
         };
-        let arguments = Summary::new(
-            &self.topology.arguments,
-            self.topology.registry(),
-            &self.cluster_state.view().layout,
-        );
+        let state = self.cluster_state.view();
+        let registry = self.topology.registry();
+        let arguments = Summary::new(&self.topology.arguments, registry, &state.layout);
+        let uptime = self.started.elapsed();
+        let (uptime_s, started_s) = if state.format_level >= FormatLevel::V10 {
+            let now = Duration::from_millis(self.cluster_state.now().as_millis());
+            (0, Some(now.saturating_sub(uptime).as_secs()))
+        } else {
+            (uptime.as_secs(), None)
+        };
         let report = node.as_ref().map(|node| node.report());
         self.members.publish(&NodeStatus {
             format_levels: Some(FormatLevel::BASELINE.0..=FormatLevel::NEWEST.0),
@@ -109,7 +115,8 @@ impl StatusPublisher {
             ready: self.is_serving.load(Ordering::Relaxed) && !self.cluster_state.is_isolated(),
             lacks_drives: self.cluster_state.lacks_drives(),
             idle: self.load.is_idle(),
-            uptime_s: self.started.elapsed().as_secs(),
+            uptime_s,
+            started_s,
             live_nodes: live.map(|member| member.node.as_u64()).collect(),
             applied_index: *self.cluster_state.watch_applied().borrow(),
             staleness_s: self.cluster_state.staleness().as_secs(),
@@ -133,10 +140,8 @@ impl StatusPublisher {
 
     /// Publishes periodically, and logs remote drive failures. Never returns.
     pub(crate) async fn run(self: Arc<Self>) {
-        let mut ticks = interval(PUBLISH_INTERVAL);
         let mut offline = BTreeSet::new();
         loop {
-            ticks.tick().await;
             self.publish();
             let current = self.offline_remote_drives();
             for (peer, number, reason) in current.difference(&offline) {
@@ -145,6 +150,12 @@ impl StatusPublisher {
                 tracing::warn!(peer, path, reason, "remote drive is offline");
             }
             offline = current;
+            // Halfway between two barriers. At their tick, the staleness is just reaching a second.
+            let mut due = next_tick(PUBLISH_INTERVAL) - PUBLISH_INTERVAL / 2;
+            if due <= Instant::now() {
+                due += PUBLISH_INTERVAL;
+            }
+            sleep_until(due).await;
         }
     }
 
