@@ -19,7 +19,7 @@ use layout::{DriveHealth, Layout, LayoutChange, NodeView, RowRef, Step};
 use store::{Mover, Store};
 use support::{next_tick, tick};
 use tokio::sync::Mutex;
-use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 use types::{Epoch, NodeId};
 
 use crate::runner::JobRunner;
@@ -214,17 +214,15 @@ impl Agent {
     async fn run_drive_tasks(&self) {
         let mut running = FuturesUnordered::new();
         let mut busy = BTreeSet::new();
-        let mut due = Instant::now();
+        let mut ticks = tokio::time::interval(POLL_INTERVAL);
+        ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
         loop {
             tokio::select! {
                 biased;
                 Some(task) = running.next() => drop(busy.remove(&task)),
-                () = sleep_until(due) => {
-                    due = next_tick(POLL_INTERVAL);
-                    for task in self.drive_tasks().into_iter().filter(|task| busy.insert(*task)) {
-                        running.push(self.run_drive_task(task));
-                    }
-                }
+                _ = ticks.tick() => for task in self.drive_tasks().into_iter().filter(|task| busy.insert(*task)) {
+                    running.push(self.run_drive_task(task));
+                },
             }
         }
     }

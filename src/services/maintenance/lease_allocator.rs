@@ -6,9 +6,8 @@ use std::time::Duration;
 
 use cluster_state::{ClusterState, Command, LeaseGrant, State};
 use placement::{LeaseholderId, balance_leases};
-use support::tick;
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, MissedTickBehavior, interval};
 use types::{NodeId, Slot, StartId};
 
 /// How often leases are checked in the absence of membership changes.
@@ -25,13 +24,15 @@ pub async fn run_lease_allocator(
     serving: impl Fn() -> Vec<LeaseholderId>,
     mut changes: watch::Receiver<u64>,
 ) {
+    let mut ticks = interval(POLL_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut live = Vec::new();
     let mut stable_since = Instant::now();
     // The applied index at which the leases last suited the live processes.
     let mut balanced_at = None;
     loop {
         tokio::select! {
-            () = tick(POLL_INTERVAL) => {}
+            _ = ticks.tick() => {}
             changed = changes.changed() => if changed.is_err() { return },
         }
         let current = serving();

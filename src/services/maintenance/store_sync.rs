@@ -7,9 +7,8 @@ use cluster_state::{ChangeToken, ClusterState, Command, Lease, LeaseGrant, State
 use futures_util::future::BoxFuture;
 use layout::{Admission, Layout};
 use store::Store;
-use support::next_tick;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{interval, timeout};
 use types::{Epoch, NodeId, Slot, StartId};
 
 /// How often to check for leases that drives have rejected.
@@ -83,17 +82,14 @@ impl StoreSync {
     ) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             let mut changes = cluster_state.watch_applied();
-            let mut due = Instant::now();
+            let mut ticks = interval(LEASE_CHECK_INTERVAL);
             loop {
                 let applied = *changes.borrow_and_update();
                 self.apply(&cluster_state.view(), &store);
                 synced_index.send_replace(applied);
                 tokio::select! {
                     changed = changes.changed() => if changed.is_err() { return },
-                    () = sleep_until(due) => {
-                        due = next_tick(LEASE_CHECK_INTERVAL);
-                        self.renew_lost_leases(&cluster_state, &store).await;
-                    }
+                    _ = ticks.tick() => self.renew_lost_leases(&cluster_state, &store).await,
                 }
             }
         })

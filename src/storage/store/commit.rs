@@ -22,7 +22,6 @@ use futures_util::stream::FuturesUnordered;
 use quorum::{
     CommitTally, DriveMask, ProtocolRule, TallyStatus, is_rule_disabled, is_write_quorum,
 };
-use support::tick;
 use tokio::time::{Instant, timeout};
 use types::{DataLocation, RecordHeader, RecordKind, SequenceNumber, VersionId, WriteSet};
 
@@ -768,11 +767,15 @@ impl Future for BackgroundCommitter {
 
 /// Sends commit watermarks and samples drive status periodically, until the namespace is dropped.
 pub(crate) async fn run_watermark_loop(namespace: std::sync::Weak<Namespace>) {
-    while let Some(namespace) = namespace.upgrade() {
+    let mut ticks = tokio::time::interval(WATERMARK_INTERVAL);
+    ticks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        ticks.tick().await;
+        let Some(namespace) = namespace.upgrade() else {
+            return;
+        };
         send_watermarks(&namespace);
         namespace.observe_majorities();
-        drop(namespace);
-        tick(WATERMARK_INTERVAL).await;
     }
 }
 
