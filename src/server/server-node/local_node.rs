@@ -347,6 +347,7 @@ impl LocalNode {
                 errors: stats.corrupt_reads + stats.timeouts + handle.reattachments(),
                 batches: stats.batches,
                 committer_reads: stats.committer_reads,
+                direct_read_bytes: stats.direct_read_bytes,
                 index_memory: stats.index_memory,
                 index_memory_budget: stats.index_memory_budget,
                 metadata_total_bytes: space(stats.metadata_total),

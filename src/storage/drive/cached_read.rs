@@ -3,7 +3,7 @@
 use std::io::IoSliceMut;
 use std::os::fd::AsFd;
 
-use rustix::io::ReadWriteFlags;
+use rustix::io::{Errno, ReadWriteFlags};
 
 /// Fills `bytes` from `offset` if the data is cached. Returns `None` on any failure: the caller
 /// falls back to a blocking read, which reports real errors.
@@ -12,6 +12,14 @@ pub(crate) fn read_cached(file: impl AsFd, bytes: &mut [u8], offset: u64) -> Opt
     let mut buffers = [IoSliceMut::new(bytes)];
     let read = rustix::io::preadv2(file, &mut buffers, offset, ReadWriteFlags::NOWAIT);
     (read == Ok(len)).then_some(())
+}
+
+/// Returns whether the byte at `offset` is known not to be cached. Some file systems cannot tell.
+/// Recent kernels then start to read its page, but no other.
+pub(crate) fn is_uncached(file: impl AsFd, offset: u64) -> bool {
+    let mut byte = [0];
+    let mut buffers = [IoSliceMut::new(&mut byte)];
+    rustix::io::preadv2(file, &mut buffers, offset, ReadWriteFlags::NOWAIT) == Err(Errno::AGAIN)
 }
 
 #[cfg(test)]

@@ -76,6 +76,7 @@ struct State {
     scans: u64,
     reads: u64,
     shard_reads: u64,
+    shard_bytes_read: usize,
     inline_bytes_read: usize,
     scanned_records: u64,
     longest_response: usize,
@@ -102,6 +103,7 @@ impl MemoryDrive {
             scans: 0,
             reads: 0,
             shard_reads: 0,
+            shard_bytes_read: 0,
             inline_bytes_read: 0,
             scanned_records: 0,
             longest_response: 0,
@@ -237,6 +239,11 @@ impl MemoryDrive {
     /// Returns how many reads of shard files the drive has received.
     pub fn shard_read_count(&self) -> u64 {
         self.state.lock().shard_reads
+    }
+
+    /// Returns how many bytes those reads have requested.
+    pub fn shard_bytes_read(&self) -> usize {
+        self.state.lock().shard_bytes_read
     }
 
     /// Returns the number of records that scans have returned so far.
@@ -590,6 +597,7 @@ impl ShardReader for MemoryShardReader {
         let missing = Arc::clone(&self.missing);
         self.drive.execute(move |state| {
             state.shard_reads += 1;
+            state.shard_bytes_read += read.len;
             state.check(Access::Read)?;
             state.disk.read_shard(read, &missing)
         })

@@ -587,7 +587,7 @@ type DriveFamily = (
     fn(&DriveSnapshot) -> u64,
 );
 
-const DRIVE_FAMILIES: [DriveFamily; 18] = [
+const DRIVE_FAMILIES: [DriveFamily; 19] = [
     (
         "minio_node_drive_health",
         GAUGE,
@@ -665,6 +665,12 @@ const DRIVE_FAMILIES: [DriveFamily; 18] = [
         COUNTER,
         "Lookups for which a drive's commit thread had to wait for the disk.",
         |drive| drive.committer_reads,
+    ),
+    (
+        "sarsen_node_drive_direct_read_bytes_total",
+        COUNTER,
+        "Bytes of shard files that a drive read without the page cache.",
+        |drive| drive.direct_read_bytes,
     ),
     (
         "sarsen_node_drive_index_memory_bytes",

@@ -193,6 +193,8 @@ pub struct DriveSnapshot {
     pub repairs: u64,
     /// Lookups for which its commit thread had to wait for the disk.
     pub committer_reads: u64,
+    /// Bytes of shard files that were read without the page cache.
+    pub direct_read_bytes: u64,
     /// Bytes of index filters and block tables in memory.
     pub index_memory: u64,
     /// Bytes of memory that these share with the block cache.

@@ -464,6 +464,7 @@ impl LocalDrive {
                 .map(|segment| segment.live.load(Ordering::Relaxed))
                 .sum(),
             committer_reads: Counters::read(&counters.committer_reads),
+            direct_read_bytes: self.shared.shards.direct_bytes(),
             index_memory: tree.resident_bytes() as u64,
             index_memory_budget: self.limits.cache_bytes as u64,
             corrupt_reads: Counters::read(&counters.corrupt_reads) + kv.corrupt_reads,

@@ -100,6 +100,7 @@ pub(super) fn open(
     let writable = is_writable(&root, options);
     let failpoints = options.failpoints.for_drive(expected.number);
     let shards = ShardFiles::open(&root, &keys)?.with_open_file_limit(options.limits.open_files);
+    let shards = shards.with_buffers(options.limits.read_buffers.clone());
     let shards = Arc::new(shards.with_failpoints(failpoints.clone()));
     options.record_progress();
     let index = path.join("index");

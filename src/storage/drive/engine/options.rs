@@ -8,7 +8,7 @@ use super::entry::RebuildState;
 use super::sizing::MAX_SEGMENT_LEN;
 use crate::encryption::Secret;
 use crate::failpoint::Failpoints;
-use crate::files::{MAX_OPEN_FILES, MetadataDir};
+use crate::files::{BufferPool, MAX_OPEN_FILES, MetadataDir};
 use crate::upload_pool::UploadPool;
 
 /// The upload memory of a process in bytes, if its memory limit allows: this much, plus
@@ -50,6 +50,8 @@ pub struct Limits {
     pub open_segments: usize,
     /// The buffers in which small frames are coalesced. All drives and the store share them.
     pub upload_pool: UploadPool,
+    /// The buffers into which shard files are read. All drives share them.
+    pub read_buffers: BufferPool,
     /// Bytes of frames that may wait for a writer thread without being in `upload_pool`.
     pub queued_frame_bytes: usize,
     /// Maximum length of a new log segment in bytes. An entry that does not fit fails as if the
@@ -78,6 +80,7 @@ impl Limits {
             open_files: per_drive(descriptors / 4).clamp(1, defaults.open_files),
             open_segments: per_drive(descriptors / 8).clamp(1, defaults.open_segments),
             upload_pool: UploadPool::new(upload_memory / 4 * 3),
+            read_buffers: BufferPool::new(usize::try_from(upload_memory / 8).unwrap_or(0)),
             queued_frame_bytes: per_drive(upload_memory / 4),
             ..defaults
         }
@@ -111,6 +114,7 @@ impl Default for Limits {
             open_files: MAX_OPEN_FILES,
             open_segments: 256,
             upload_pool: UploadPool::default(),
+            read_buffers: BufferPool::default(),
             queued_frame_bytes: 8 << 20,
             max_segment_len: MAX_SEGMENT_LEN,
             review_interval: Duration::from_secs(10),

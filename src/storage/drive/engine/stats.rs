@@ -39,6 +39,8 @@ pub struct Stats {
     pub log_bytes_live: u64,
     /// Lookups for which the committer had to wait for the disk.
     pub committer_reads: u64,
+    /// Bytes of shard files that were read without the page cache.
+    pub direct_read_bytes: u64,
     /// Bytes of index filters and block tables in memory.
     pub index_memory: u64,
     /// Bytes of memory that these share with the block cache.

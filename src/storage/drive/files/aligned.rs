@@ -6,6 +6,8 @@ use bytes::Bytes;
 use rustix::fs::OFlags;
 use rustix::io::{Errno, pread, retry_on_intr};
 
+use super::buffer_pool::BufferPool;
+
 /// Alignment of the offsets, lengths and addresses of direct I/O: the largest common logical block
 /// size.
 pub(super) const ALIGNMENT: usize = 4096;
@@ -70,18 +72,24 @@ impl AlignedBuffer {
 
 /// Reads `len` bytes at `offset`, and leaves the descriptor in `O_DIRECT` mode. [`Errno::INVAL`]
 /// means that the caller must use a buffered read.
-pub(super) fn read_direct(file: &OwnedFd, offset: u64, len: usize) -> Result<Bytes, Errno> {
+pub(super) fn read_direct(
+    file: &OwnedFd,
+    offset: u64,
+    len: usize,
+    buffers: &BufferPool,
+) -> Result<Bytes, Errno> {
     rustix::fs::fcntl_setfl(file, OFlags::DIRECT)?;
     let lead_len = usize::try_from(offset % ALIGNMENT as u64).map_err(|_| Errno::INVAL)?;
     let blocks_len = (lead_len + len).next_multiple_of(ALIGNMENT);
-    let mut bytes = vec![0; ALIGNMENT + blocks_len];
-    let start = bytes.as_ptr().align_offset(ALIGNMENT);
-    let blocks = &mut bytes[start..start + blocks_len];
-    let read = retry_on_intr(|| pread(file, &mut *blocks, offset - lead_len as u64))?;
-    if read < lead_len + len {
-        return Err(Errno::INVAL);
-    }
-    Ok(Bytes::from(bytes).slice(start + lead_len..start + lead_len + len))
+    let mut start = 0;
+    // The size does not depend on the offset, so that the next read can reuse the buffer.
+    let bytes = buffers.fill(len + 3 * ALIGNMENT, |bytes| {
+        start = bytes.as_ptr().align_offset(ALIGNMENT);
+        let blocks = &mut bytes[start..start + blocks_len];
+        let read = retry_on_intr(|| pread(file, &mut *blocks, offset - lead_len as u64))?;
+        (read >= lead_len + len).then_some(()).ok_or(Errno::INVAL)
+    })?;
+    Ok(bytes.slice(start + lead_len..start + lead_len + len))
 }
 
 #[cfg(test)]

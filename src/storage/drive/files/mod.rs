@@ -5,6 +5,7 @@
 mod aligned;
 mod bootstrap_file;
 mod buffer_pool;
+mod cache_fill;
 mod directories;
 mod file_info;
 mod format;
@@ -40,6 +41,7 @@ mod test_mount;
 mod workers;
 
 pub use bootstrap_file::BootstrapFile;
+pub use buffer_pool::BufferPool;
 pub use format::{FormatError, format, unformat};
 pub use identity::DriveFormat;
 pub use inspect::{PathState, inspect, inspect_unused, precreated_buckets};

@@ -18,16 +18,20 @@ const ADVICE_LEN: usize = 128 << 10;
 pub(super) struct ReadPattern {
     last_offset: Option<u64>,
     requested: Range<u64>,
+    /// Whether the page cache served the last read.
+    pub(super) was_cached: bool,
 }
 
 impl ReadPattern {
     /// Records a read that the page cache served.
     pub(super) fn record_hit(&mut self, offset: u64) {
         self.last_offset = Some(offset);
+        self.was_cached = true;
     }
 
     /// Records a read that needs the disk, and returns the range to request with it, if any.
     pub(super) fn record_miss(&mut self, offset: u64, len: u64) -> Option<Range<u64>> {
+        self.was_cached = false;
         // A download has two reads in flight, which can overtake each other.
         let distance = self.last_offset.replace(offset)?.abs_diff(offset);
         let is_requested = self.requested.start <= offset && offset + len <= self.requested.end;

@@ -3,16 +3,18 @@
 use std::collections::HashMap;
 use std::os::fd::OwnedFd;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::{Mutex, RwLock};
 use rustix::fs::AtFlags;
-use rustix::io::Errno;
+use rustix::io::{Errno, pread, retry_on_intr};
 use types::DataId;
 
 use super::aligned::{self, AlignedBuffer};
 use super::buffer_pool::BufferPool;
+use super::cache_fill::CacheFill;
 use super::directories::Directories;
 use super::fs_util;
 use super::header::{HEADER_LEN, ShardHeader};
@@ -22,7 +24,7 @@ use super::root::DriveRoot;
 use super::staging::{StagingFile, TmpFile};
 use super::syncs::SyncTracker;
 use crate::api::{Error, Identity, StagedShard, positions_match};
-use crate::cached_read::read_cached;
+use crate::cached_read::{is_uncached, read_cached};
 use crate::encryption::{DriveKeys, SivKey};
 use crate::failpoint::Failpoints;
 use crate::os_error::{from_errno, from_read_errno};
@@ -43,6 +45,8 @@ pub(crate) struct ShardFiles {
     pub(super) sweep_requests: Mutex<u64>,
     open_files: OpenFileCache<ShardFileId, OpenFile>,
     buffers: BufferPool,
+    pub(super) cache_fill: CacheFill,
+    direct_bytes: AtomicU64,
     pub(super) syncs: SyncTracker,
     failpoints: Failpoints,
     // Complete, synced files that are waiting for their commit.
@@ -75,6 +79,8 @@ impl ShardFiles {
             directories: RwLock::new(directories),
             open_files: OpenFileCache::new(MAX_OPEN_FILES, MAX_OPEN_FILE_AGE),
             buffers: BufferPool::default(),
+            cache_fill: CacheFill::default(),
+            direct_bytes: AtomicU64::new(0),
             syncs: SyncTracker::new(),
             failpoints: Failpoints::default(),
             sweep_requests: Mutex::default(),
@@ -86,6 +92,11 @@ impl ShardFiles {
     pub(crate) fn with_open_file_limit(self, files: usize) -> Self {
         let open_files = OpenFileCache::new(files, MAX_OPEN_FILE_AGE);
         Self { open_files, ..self }
+    }
+
+    /// Sets the pool of read buffers.
+    pub(crate) fn with_buffers(self, buffers: BufferPool) -> Self {
+        Self { buffers, ..self }
     }
 
     /// Sets the crash test failpoints.
@@ -260,7 +271,7 @@ impl ShardFiles {
     }
 
     /// Reads `len` bytes of frames at `offset`. Verifies the header and file length, but not the
-    /// frames.
+    /// frames. Uncached data bypasses the page cache if [`CacheFill`] requires it.
     pub(crate) fn read(
         &self,
         data: DataId,
@@ -268,8 +279,23 @@ impl ShardFiles {
         offset: u64,
         len: usize,
     ) -> Result<Bytes, Error> {
+        let was_open = self.is_open(data, generation);
         let file = self.open_file((data, generation))?;
-        read_frames(&file, offset, len)
+        let pos = file_offset(&file, offset, len)?;
+        let should_bypass = self.cache_fill.should_bypass(len, Instant::now());
+        // Test the last byte, because reading the header has cached the start of the file.
+        if should_bypass && is_uncached(&file.file, pos + len as u64 - 1) {
+            file.pattern.lock().was_cached = false;
+            if let Some(bytes) = self.try_read_direct((data, generation), offset, len)? {
+                return Ok(bytes);
+            }
+        } else if (should_bypass || !was_open)
+            && let Some(bytes) = self.read_from_cache(&file, pos, len)
+        {
+            return Ok(bytes);
+        }
+        self.cache_fill.record(len, Instant::now());
+        read_frames(&file, offset, len, &self.buffers)
     }
 
     /// Like [`ShardFiles::read`], but bypasses the page cache if the file system supports it.
@@ -280,12 +306,38 @@ impl ShardFiles {
         offset: u64,
         len: usize,
     ) -> Result<Bytes, Error> {
-        // Open a new descriptor, because `O_DIRECT` would affect other readers of a cached one.
-        let (file, _) = self.open_verified((data, generation))?;
-        match aligned::read_direct(&file.file, file_offset(&file, offset, len)?, len) {
-            Err(Errno::INVAL) => self.read(data, generation, offset, len),
-            read => read.map_err(from_read_errno),
+        match self.try_read_direct((data, generation), offset, len)? {
+            Some(bytes) => Ok(bytes),
+            None => read_frames(
+                &*self.open_file((data, generation))?,
+                offset,
+                len,
+                &self.buffers,
+            ),
         }
+    }
+
+    /// Returns `None` if the file system does not support direct reads.
+    fn try_read_direct(
+        &self,
+        name: ShardFileId,
+        offset: u64,
+        len: usize,
+    ) -> Result<Option<Bytes>, Error> {
+        // Open a new descriptor, because `O_DIRECT` would affect other readers of a cached one.
+        let (file, _) = self.open_verified(name)?;
+        let pos = file_offset(&file, offset, len)?;
+        let bytes = match aligned::read_direct(&file.file, pos, len, &self.buffers) {
+            Err(Errno::INVAL) => return Ok(None),
+            read => read.map_err(from_read_errno)?,
+        };
+        self.direct_bytes.fetch_add(len as u64, Ordering::Relaxed);
+        Ok(Some(bytes))
+    }
+
+    /// Returns how many bytes of frames have been read without the page cache.
+    pub(crate) fn direct_bytes(&self) -> u64 {
+        self.direct_bytes.load(Ordering::Relaxed)
     }
 
     /// Like [`ShardFiles::read`], but returns `None` instead of blocking.
@@ -298,13 +350,21 @@ impl ShardFiles {
     ) -> Option<Bytes> {
         let file = self.open_files.get((data, generation))?;
         let pos = file_offset(&file, offset, len).ok()?;
-        let read = self
-            .buffers
-            .read(len, |bytes| read_cached(&file.file, bytes, pos))?;
-        file.pattern.lock().record_hit(pos);
+        // On a miss, recent kernels would start to fill the cache.
+        if self.cache_fill.should_bypass(len, Instant::now()) && !file.pattern.lock().was_cached {
+            return None;
+        }
+        let read = self.read_from_cache(&file, pos, len)?;
         // Check the length last: on file systems without non-blocking reads, such as FUSE, `fstat`
         // can block too.
         check_len(&file).ok().map(|()| read)
+    }
+
+    fn read_from_cache(&self, file: &OpenFile, pos: u64, len: usize) -> Option<Bytes> {
+        let read = |bytes: &mut [u8]| read_cached(&file.file, bytes, pos).ok_or(());
+        let bytes = self.buffers.fill(len, read).ok()?;
+        file.pattern.lock().record_hit(pos);
+        Some(bytes)
     }
 
     /// Returns the length in bytes of a published file's frames.
@@ -455,18 +515,28 @@ fn file_offset(file: &OpenFile, offset: u64, len: usize) -> Result<u64, Error> {
 }
 
 /// Reads a range of an open file's frames.
-pub(super) fn read_frames(file: &OpenFile, offset: u64, len: usize) -> Result<Bytes, Error> {
+pub(super) fn read_frames(
+    file: &OpenFile,
+    offset: u64,
+    len: usize,
+    buffers: &BufferPool,
+) -> Result<Bytes, Error> {
     let pos = file_offset(file, offset, len)?;
     let window = file.pattern.lock().record_miss(pos, len as u64);
     if let Some(window) = window {
         prefetch(&file.file, window);
     }
-    let bytes = fs_util::read_up_to(&file.file, pos, len).map_err(from_read_errno)?;
-    if bytes.len() < len {
-        Err(READ_PAST_END)
-    } else {
-        Ok(Bytes::from(bytes))
-    }
+    buffers.fill(len, |bytes| {
+        let mut filled = 0;
+        while filled < len {
+            let read = || pread(&file.file, &mut bytes[filled..], pos + filled as u64);
+            match retry_on_intr(read).map_err(from_read_errno)? {
+                0 => return Err(READ_PAST_END),
+                read => filled += read,
+            }
+        }
+        Ok(())
+    })
 }
 
 /// Checks that the file is still linked and has the length recorded in its header.

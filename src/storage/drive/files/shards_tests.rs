@@ -9,12 +9,15 @@ use bytes::Bytes;
 use types::{BucketId, DataId, ObjectKey};
 
 use super::aligned::AlignedBuffer;
+use super::buffer_pool::BufferPool;
+use super::cache_fill::{MAX_FILL_LEN, MIN_BYPASS_LEN};
 use super::header::ShardHeader;
 use super::identity::tests::{format_at, sample};
 use super::open_files::OpenFile;
 use super::shards::read_frames;
 use super::{DriveRoot, ShardFiles, TempDir, format};
 use crate::api::Error;
+use crate::cached_read::is_uncached;
 use crate::encryption::tests::{keys, secret};
 use crate::os_error::UNREADABLE;
 use crate::record_key::RecordKey;
@@ -390,7 +393,57 @@ fn unreadable_frames_are_corrupt() {
         frames_len: 100,
         pattern: parking_lot::Mutex::default(),
     };
-    assert_eq!(read_frames(&file, 10, 50), Err(UNREADABLE));
+    let read = read_frames(&file, 10, 50, &BufferPool::default());
+    assert_eq!(read, Err(UNREADABLE));
+}
+
+#[test]
+fn uncached_reads_bypass_the_page_cache_beyond_the_fill_limit() {
+    const LEN: usize = 4 * MIN_BYPASS_LEN + 5;
+    let fixture = Fixture::new();
+    let (files, bytes) = (&fixture.files, content(16 * LEN));
+    let paths = [1, 2].map(|number| fixture.publish(number, &bytes));
+    let open_uncached = |path| {
+        let file = fs::File::open(path).unwrap();
+        rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed).unwrap();
+        file
+    };
+    let [_, cold] = paths.map(open_uncached);
+    // Reads a file as the engine does. Returns the addresses of its buffers, and the number of
+    // blocking reads.
+    let download = |number| {
+        let (mut addresses, mut blocking) = (std::collections::BTreeSet::new(), 0);
+        for (offset, expected) in (0..).step_by(LEN).zip(bytes.chunks(LEN)) {
+            let read = files.read_cached(data(number), 1, offset, LEN);
+            blocking += usize::from(read.is_none());
+            let read = read.unwrap_or_else(|| files.read(data(number), 1, offset, LEN).unwrap());
+            assert!(read == expected);
+            addresses.insert(read.as_ptr().addr());
+        }
+        (addresses, blocking)
+    };
+    download(1);
+    assert_eq!(files.direct_bytes(), 0, "within the limit");
+    let in_an_hour = std::time::Instant::now() + Duration::from_secs(3600);
+    files.cache_fill.record(MAX_FILL_LEN, in_an_hour);
+    let (_, blocking) = download(1);
+    assert_eq!(files.direct_bytes(), 0, "cached data");
+    let (addresses, _) = download(2);
+    let is_apart = |pair: &&[usize]| pair[1] - pair[0] > LEN / 2;
+    let buffers = 1 + Vec::from_iter(addresses)
+        .windows(2)
+        .filter(is_apart)
+        .count();
+    assert!(buffers <= 2, "buffers are reused");
+    // A file system in memory has no uncached data, and some others cannot report it.
+    let probe = fs::File::open(fixture.publish(3, &bytes)).unwrap();
+    if (1..16).any(|window| is_uncached(&probe, window * LEN as u64)) {
+        assert!(blocking <= 1, "cached data needs no read thread");
+        let middle = |window| window * LEN as u64 + LEN as u64 / 2;
+        let uncached = (0..16).filter(|window| is_uncached(&cold, middle(*window)));
+        // A very fast disk can complete a probe before it returns.
+        assert!(uncached.count() >= 8 && files.direct_bytes() >= 8 * LEN as u64);
+    }
 }
 
 #[test]

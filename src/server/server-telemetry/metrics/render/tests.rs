@@ -41,6 +41,7 @@ fn drive(path: &str, online: bool) -> DriveSnapshot {
         batches: 5,
         reattachments: u64::from(online),
         committer_reads: 0,
+        direct_read_bytes: 0,
         index_memory: 0,
         index_memory_budget: 0,
         metadata_total_bytes: 0,
