@@ -133,6 +133,8 @@ pub use set::lifecycle_source::{LifecycleChange, LifecycleSource};
 pub use set::services::{HISTORY_WINDOW_LEN, QUEUE_WINDOW_LEN, StoreServices};
 pub use shards::Verification;
 pub use shards::body::Body;
+pub use shards::downloads::Downloads;
+pub use shards::offload::IdleCores;
 pub use shards::pieces::PieceReader;
 pub use shards::stream::StoredVersion;
 pub use store::drain::BucketWriteGuard;

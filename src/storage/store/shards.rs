@@ -5,8 +5,9 @@
 pub(crate) mod body;
 mod content_check;
 mod copy;
+pub(crate) mod downloads;
 pub(crate) mod inline;
-mod offload;
+pub(crate) mod offload;
 pub(crate) mod pieces;
 mod read_ahead;
 pub(crate) mod staging;

@@ -52,12 +52,13 @@ use crate::protocol::write::{
 use crate::queue::DurableQueue;
 use crate::record::location::{KeyLocation, locate_record};
 use crate::record::metadata::ObjectMetadata;
+use crate::set::ErasureSet;
 use crate::set::backlog::Backlog;
 use crate::set::key_locks::KeyLocks;
 use crate::set::namespace::SharedResources;
 use crate::set::services::StoreServices;
-use crate::set::{BufferBudget, ErasureSet};
 use crate::shards::body::{Body, DynBody, ErasedBody};
+use crate::shards::downloads::Downloads;
 use crate::shards::inline::KeyRef;
 use crate::shards::stream::StoredVersion;
 use crate::shards::unstage::UnstageGuard;
@@ -115,9 +116,6 @@ impl Store {
             parity,
             membership,
         } = config;
-        // The upload pool follows the memory limit of the process.
-        let download_mib =
-            usize::try_from((services.upload_pool.capacity() / 2) >> 20).unwrap_or(0);
         let shared = SharedResources {
             deployment,
             drives: Arc::default(),
@@ -126,7 +124,7 @@ impl Store {
                 services.queue_rules.clone(),
                 services.queue_window_len,
             )),
-            download_budget: BufferBudget::new(download_mib),
+            downloads: Arc::new(Downloads::new(services.upload_pool.capacity())),
             inline_budget: InlineBudget::new(services.inline_memory),
             md5: Arc::new(Md5Pool::new()),
             counters: Arc::default(),

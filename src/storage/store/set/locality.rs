@@ -20,7 +20,7 @@ impl ErasureSet {
     pub(crate) fn geometry_for_size(&self, geometry: Geometry, size: u64) -> Geometry {
         // Without parity, a record needs all drives, which more parity would silently change.
         let is_tiny = (1..=TINY_OBJECT_MAX).contains(&size) && geometry.parity() > 0;
-        if is_tiny && self.has_remote_drives() {
+        if is_tiny && !self.remote_drives().is_empty() {
             geometry.with_data_at_most(geometry.read_quorum())
         } else {
             geometry
@@ -58,11 +58,10 @@ impl ErasureSet {
         local.iter().chain(remote.iter()).collect()
     }
 
-    /// Returns whether some drives are known to be on other nodes.
-    pub(crate) fn has_remote_drives(&self) -> bool {
-        self.row()
-            .local
-            .is_some_and(|local| local.len() < self.len())
+    /// Returns the drives that are known to be on other nodes.
+    pub(crate) fn remote_drives(&self) -> DriveMask {
+        let all = DriveMask::all(self.len());
+        all.without(self.row().local.unwrap_or(all))
     }
 
     /// Returns whether a drive is known to be on this node.

@@ -1,7 +1,6 @@
 //! A namespace: its drives and rows, and the in-memory state that its erasure sets share.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
-use std::sync::atomic::AtomicUsize;
 use std::sync::{Arc, OnceLock, Weak};
 
 use drive::{CommitWatermark, Drive, RecordKey, WatermarkUpdate};
@@ -35,6 +34,7 @@ use crate::set::slow_heals::SlowHeals;
 use crate::set::under_replicated::UnderReplicated;
 use crate::set::unhealed::UnhealedKeys;
 use crate::set::{BufferBudget, CommitSender, ErasureSet};
+use crate::shards::downloads::Downloads;
 
 /// The read-ahead memory per partition for repairs, and again for verification. It must cover two
 /// windows on each of 16 drives.
@@ -82,8 +82,8 @@ pub(crate) struct Namespace {
     /// the other.
     pub(crate) repair_budget: BufferBudget,
     pub(crate) verify_budget: BufferBudget,
-    /// Read-ahead memory for downloads, which all namespaces share.
-    pub(crate) download_budget: BufferBudget,
+    /// The resources of downloads, which all namespaces share.
+    pub(crate) downloads: Arc<Downloads>,
     pub(crate) counters: Arc<Counters>,
     pub(crate) background_commits: CommitSender,
     pub(crate) services: Arc<StoreServices>,
@@ -93,8 +93,6 @@ pub(crate) struct Namespace {
     pub(crate) other: parking_lot::RwLock<Weak<Self>>,
     /// All relocating slots.
     pub(crate) relocating_slots: parking_lot::RwLock<SlotMask>,
-    /// The number of response bodies that are being streamed.
-    pub(crate) active_reads: AtomicUsize,
     /// Held by the one copy that may hash its shards on several threads.
     pub(crate) lone_copy: tokio::sync::Mutex<()>,
 
@@ -108,7 +106,7 @@ pub(crate) struct SharedResources {
     pub(crate) last_issued: Arc<LastIssued>,
     pub(crate) inline_budget: InlineBudget,
     pub(crate) backlog: Arc<Backlog>,
-    pub(crate) download_budget: BufferBudget,
+    pub(crate) downloads: Arc<Downloads>,
     pub(crate) md5: Arc<Md5Pool>,
     pub(crate) counters: Arc<Counters>,
     pub(crate) services: Arc<StoreServices>,
@@ -169,7 +167,6 @@ impl Namespace {
             given_up: parking_lot::RwLock::default(),
             other: parking_lot::RwLock::default(),
             relocating_slots: parking_lot::RwLock::default(),
-            active_reads: AtomicUsize::new(0),
             lone_copy: tokio::sync::Mutex::default(),
             md5: Arc::clone(&shared.md5),
             counters: Arc::clone(&shared.counters),
@@ -188,7 +185,7 @@ impl Namespace {
             presumption_delay: PresumptionDelay::default(),
             repair_budget: BufferBudget::new(heal_mib),
             verify_budget: BufferBudget::new(heal_mib),
-            download_budget: shared.download_budget.clone(),
+            downloads: Arc::clone(&shared.downloads),
             background_commits,
             services: Arc::clone(&shared.services),
             standard: classes.standard,

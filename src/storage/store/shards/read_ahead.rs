@@ -2,186 +2,336 @@
 //!
 //! Heal and scrub bypass the page cache, because a scrub must verify what is on disk and the data
 //! is not reused. That disables the kernel's read-ahead, and single frames are too short for a
-//! spinning disk. Downloads use the page cache, but combine the frames of other nodes' drives,
-//! because each request costs more CPU time than a small frame does (decision 0064).
+//! spinning disk.
+//!
+//! Downloads combine frames wherever a read has to wait: for another node, each request costs more
+//! CPU time than a small frame does (decision 0064), and a disk needs long reads. Frames in the
+//! local page cache are read one by one, so that they are still in the CPU cache when they are used.
 
-use std::ops::{Range, RangeInclusive};
+use std::future::ready;
+use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use drive::{DriveFuture, Error, ShardRead, ShardReader};
-use futures_util::FutureExt;
+use erasure::{BLOCK_LEN, Layout};
 use futures_util::future::Shared;
+use futures_util::{FutureExt, TryFutureExt};
 use parking_lot::Mutex;
-use tokio::sync::OwnedSemaphorePermit;
+use quorum::DriveMask;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use types::DataId;
 
-use crate::set::BufferBudget;
+use crate::set::{BufferBudget, ErasureSet};
+use crate::shards::offload::MAX_JOBS;
 use crate::shards::{ExtentReader, ShardReaders};
 
-/// The size of one direct read in bytes, before it is rounded up to whole frames. It is also the
-/// unit of a [`BufferBudget`].
+/// The size of a window in bytes, and the unit of a [`BufferBudget`]. A repair rounds it up to whole
+/// frames. A download rounds it down, so that a response fits one HTTP/2 frame and is not copied.
 const WINDOW_LEN: usize = 1 << 20;
-/// The same for a download from another node.
-const REMOTE_WINDOW_LEN: usize = 256 << 10;
-/// Shorter downloads gain too little to justify the memory.
-const MIN_DOWNLOAD_STRIPES: u64 = 3;
+/// The size of a download's first window, before it is rounded up to whole frames. Each further one
+/// is twice as long, so a client that stalls or disconnects early costs little.
+pub(super) const MIN_WINDOW_LEN: usize = 256 << 10;
+/// How far apart the frames are that a reader requests concurrently.
+const MAX_REORDER: u64 = MAX_JOBS as u64;
 
-impl ExtentReader {
-    /// Enables read-ahead for a sequential read of all stripes. Waits until `budget` has capacity.
-    pub(crate) async fn with_read_ahead(mut self, budget: &BufferBudget) -> Self {
-        let file_len = self.layout.file_len();
-        let drives = self.readers.len();
-        // Each drive has one window in use and one in flight, so that it reads without a pause.
-        let bytes = file_len.min(2 * WINDOW_LEN as u64) * drives as u64;
-        let windows = bytes.div_ceil(WINDOW_LEN as u64);
-        let permit = Arc::clone(&budget.0).acquire_many_owned(u32::try_from(windows).unwrap_or(1));
-        let permit = permit.await.ok().map(Arc::new);
-        self.wrap_readers(file_len, permit, |_| Mode::Direct);
-        self
-    }
-
-    /// Enables read-ahead on other nodes' drives for a download of `stripes`, if its frames are
-    /// small and memory is available.
-    pub(crate) fn read_ahead_remote_drives(&mut self, stripes: RangeInclusive<u64>) {
-        let (first, last) = stripes.into_inner();
-        let set = Arc::clone(&self.set);
-        let frame_len = self.layout.frame_len(first);
-        if last - first + 1 < MIN_DOWNLOAD_STRIPES
-            || frame_len >= REMOTE_WINDOW_LEN
-            || !set.has_remote_drives()
-        {
-            return;
-        }
-        // Each of the k drives has one window in use and one in flight.
-        let bytes = 2 * self.geometry.data() * REMOTE_WINDOW_LEN.next_multiple_of(frame_len);
-        let units = u32::try_from(bytes.div_ceil(WINDOW_LEN)).unwrap_or(u32::MAX);
-        let Ok(permit) = Arc::clone(&set.download_budget.0).try_acquire_many_owned(units) else {
-            return;
-        };
-        let end = self.layout.frame_offset(last) + self.layout.frame_len(last) as u64;
-        self.wrap_readers(end, Some(Arc::new(permit)), |drive_index| {
-            if set.is_local(drive_index) {
-                Mode::Off
-            } else {
-                Mode::Remote
-            }
-        });
-    }
-
-    fn wrap_readers(
-        &mut self,
-        end: u64,
-        permit: Option<Arc<OwnedSemaphorePermit>>,
-        mode: impl Fn(usize) -> Mode,
-    ) {
-        let reader = |drive_index| -> Box<dyn ShardReader> {
-            Box::new(ReadAheadReader {
-                _permit: permit.clone(),
-                ..ReadAheadReader::new(&self.readers, drive_index, end, mode(drive_index))
-            })
-        };
-        self.readers = (0..self.readers.len()).map(reader).collect();
-    }
+/// The stripes of an extent that will be read.
+pub(super) struct PlannedExtent {
+    pub(super) data: DataId,
+    pub(super) layout: Layout,
+    pub(super) stripes: Range<u64>,
 }
 
-/// How a [`ReadAheadReader`] reads.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Mode {
-    /// Frame by frame.
-    Off,
-    /// In large windows that bypass the page cache.
-    Direct,
-    /// In small windows, through another node's page cache.
-    Remote,
-}
-
-/// Reads one drive's shard file with read-ahead.
-struct ReadAheadReader {
+/// Reads ahead through a sequence of extents. Their planned stripes are numbered consecutively.
+pub(super) struct ReadAhead {
     readers: ShardReaders,
-    drive_index: usize,
-    /// The file offset at which the sequential read ends.
+    /// Each extent, with the number of its first planned stripe.
+    extents: Vec<(u64, PlannedExtent)>,
+    purpose: Purpose,
+    drives: Vec<Mutex<DriveWindows>>,
+}
+
+enum Purpose {
+    /// Windows have a fixed size and bypass the page cache. Their memory is reserved in advance.
+    Repair {
+        _permit: Option<OwnedSemaphorePermit>,
+    },
+    /// Each window takes its bytes from `memory`. Without them, frames are read one by one.
+    Download {
+        memory: Arc<Semaphore>,
+        remote: DriveMask,
+    },
+}
+
+/// The read-ahead on one drive.
+#[derive(Default)]
+struct DriveWindows {
+    /// The windows with unread frames: normally one in use and one in flight.
+    windows: Vec<Window>,
+    /// The size of the next window in bytes. Below [`MIN_WINDOW_LEN`], none is read.
+    next_len: usize,
+    /// The number of the frame after the last window.
     end: u64,
-    mode: Mode,
-    /// The window of the last read, and possibly the next one.
-    windows: Mutex<Vec<Window>>,
-    _permit: Option<Arc<OwnedSemaphorePermit>>,
+    last_read: Option<u64>,
 }
 
 /// A requested range of frames. If a stripe completes without it, the read continues and serves the
 /// next stripe.
 #[derive(Clone)]
 struct Window {
-    range: Range<u64>,
+    frames: Range<u64>,
+    unread: u64,
+    /// The file offset of the first frame.
+    offset: u64,
     bytes: Shared<DriveFuture<Bytes>>,
 }
 
-impl ReadAheadReader {
-    fn new(readers: &ShardReaders, drive_index: usize, end: u64, mode: Mode) -> Self {
-        Self {
-            readers: Arc::clone(readers),
-            drive_index,
-            end,
-            mode,
-            windows: Mutex::default(),
-            _permit: None,
-        }
-    }
+/// The bytes of a window, which count against the budget until their last slice is dropped.
+struct ChargedBytes {
+    bytes: Bytes,
+    _permit: Option<OwnedSemaphorePermit>,
+}
 
-    /// Returns the window that contains `frame`, and starts reads as necessary.
-    fn window_for(&self, frame: ShardRead) -> Window {
-        let start = frame.offset;
-        let end = frame.offset + frame.len as u64;
-        let covers = |window: &Window| window.range.start <= start && end <= window.range.end;
-        let mut windows = self.windows.lock();
-        let passed = windows.iter().take_while(|window| !covers(window)).count();
-        windows.drain(..passed);
-        let Some(window) = windows.first().cloned() else {
-            let window = self.start_window(frame);
-            windows.push(window.clone());
-            return window;
-        };
-        // A second frame shows that the drive is in regular use, and not just covering for another.
-        if windows.len() == 1 && window.range.end < self.end {
-            let offset = window.range.end;
-            windows.push(self.start_window(ShardRead { offset, ..frame }));
-        }
-        window
-    }
-
-    /// Starts reading the window that begins with `frame`.
-    fn start_window(&self, frame: ShardRead) -> Window {
-        let rest = usize::try_from(self.end.saturating_sub(frame.offset)).unwrap_or(usize::MAX);
-        let len = match self.mode {
-            Mode::Remote => REMOTE_WINDOW_LEN,
-            Mode::Direct | Mode::Off => WINDOW_LEN,
-        };
-        let len = len.next_multiple_of(frame.len.max(1));
-        let len = if rest > 0 { len.min(rest) } else { frame.len };
-        let bytes = read(&self.readers, self.drive_index, ShardRead { len, ..frame }).shared();
-        match self.mode {
-            // Complete the read even if it is no longer awaited: the drive cannot close before then.
-            Mode::Direct => drop(tokio::spawn(bytes.clone())),
-            // The first poll sends the request.
-            Mode::Remote | Mode::Off => drop(bytes.clone().now_or_never()),
-        }
-        let range = frame.offset..frame.offset + len as u64;
-        Window { range, bytes }
+impl AsRef<[u8]> for ChargedBytes {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
     }
 }
 
-impl ShardReader for ReadAheadReader {
-    fn read(&self, mut frame: ShardRead) -> DriveFuture<Bytes> {
-        if self.mode == Mode::Off {
-            return read(&self.readers, self.drive_index, frame);
+impl ExtentReader {
+    /// Enables read-ahead for a sequential read of all stripes. Waits until `budget` has capacity.
+    pub(crate) async fn with_read_ahead(mut self, budget: &BufferBudget) -> Self {
+        // Each drive has one window in use and one in flight, so that it reads without a pause.
+        let bytes = self.layout.file_len().min(2 * WINDOW_LEN as u64) * self.readers.len() as u64;
+        let windows = bytes.div_ceil(WINDOW_LEN as u64);
+        let permit = Arc::clone(&budget.0).acquire_many_owned(u32::try_from(windows).unwrap_or(1));
+        let _permit = permit.await.ok();
+        let extent = PlannedExtent {
+            data: self.data,
+            layout: self.layout,
+            stripes: 0..self.layout.stripes(),
+        };
+        self.readers =
+            ReadAhead::new(self.readers, [extent], Purpose::Repair { _permit }).readers_of(0);
+        self
+    }
+}
+
+impl ReadAhead {
+    /// Creates the read-ahead of a download.
+    pub(super) fn for_download(
+        set: &ErasureSet,
+        readers: ShardReaders,
+        extents: impl IntoIterator<Item = PlannedExtent>,
+    ) -> Arc<Self> {
+        let purpose = Purpose::Download {
+            memory: Arc::clone(&set.downloads.window_memory),
+            remote: set.remote_drives(),
+        };
+        Self::new(readers, extents, purpose)
+    }
+
+    fn new(
+        readers: ShardReaders,
+        extents: impl IntoIterator<Item = PlannedExtent>,
+        purpose: Purpose,
+    ) -> Arc<Self> {
+        let mut end = 0;
+        let number = |extent: PlannedExtent| {
+            let first = end;
+            end += extent.stripes.end.saturating_sub(extent.stripes.start);
+            (first, extent)
+        };
+        let drive = |index| {
+            let next_len = match &purpose {
+                Purpose::Download { remote, .. } if !remote.contains(index) => 0,
+                _ => MIN_WINDOW_LEN,
+            };
+            Mutex::new(DriveWindows {
+                next_len,
+                ..DriveWindows::default()
+            })
+        };
+        Arc::new(Self {
+            drives: (0..readers.len()).map(drive).collect(),
+            extents: extents.into_iter().map(number).collect(),
+            readers,
+            purpose,
+        })
+    }
+
+    /// Returns the readers for the extent at an index of the sequence.
+    pub(super) fn readers_of(self: &Arc<Self>, extent: usize) -> ShardReaders {
+        let reader = |drive| -> Box<dyn ShardReader> {
+            Box::new(WindowReader {
+                read_ahead: Arc::clone(self),
+                extent,
+                drive,
+            })
+        };
+        (0..self.readers.len()).map(reader).collect()
+    }
+
+    /// Returns the stripes that windows cover in the extent at an index of the sequence.
+    pub(super) fn stripes_of(&self, extent: usize) -> Range<u64> {
+        let extent = self.extents.get(extent);
+        extent.map_or(0..0, |(_, extent)| extent.stripes.clone())
+    }
+
+    /// Returns the number of the frame that `read` requests, if that is exactly one planned frame.
+    fn frame_number(&self, extent: usize, read: ShardRead) -> Option<u64> {
+        let (
+            first,
+            PlannedExtent {
+                layout, stripes, ..
+            },
+        ) = self.extents.get(extent)?;
+        let stripe = read.offset.checked_div(layout.frame_len(0) as u64)?;
+        let frame = (layout.frame_offset(stripe), layout.frame_len(stripe));
+        let is_planned = stripes.contains(&stripe) && frame == (read.offset, read.len);
+        is_planned.then(|| first + (stripe - stripes.start))
+    }
+
+    /// Returns the window that contains a frame, if any, and starts reads as necessary.
+    fn window_for(&self, drive: usize, frame: u64) -> Option<Window> {
+        let state = &mut *self.drives.get(drive)?.lock();
+        // A second frame shows that the drive is in regular use, and not just covering for another.
+        let last = state.last_read.replace(frame);
+        let is_regular = last.is_some_and(|last| last.abs_diff(frame) <= MAX_REORDER);
+        if frame >= state.end {
+            if !is_regular {
+                state.next_len = state.next_len.min(MIN_WINDOW_LEN);
+            }
+            self.start_window(drive, state, frame);
         }
-        frame.direct = self.mode == Mode::Direct;
-        let readers = Arc::clone(&self.readers);
-        let drive_index = self.drive_index;
-        let window = self.window_for(frame);
-        let mode = self.mode;
+        let mut windows = state.windows.iter_mut();
+        let window = windows.find(|window| window.frames.contains(&frame));
+        let window = window.map(|window| {
+            window.unread -= 1;
+            window.clone()
+        });
+        let is_needed = |old: &Window| old.unread > 0 && old.frames.end + MAX_REORDER > frame;
+        state.windows.retain(is_needed);
+        let window = window?;
+        if is_regular && window.frames.end == state.end {
+            self.start_window(drive, state, state.end);
+        }
+        Some(window)
+    }
+
+    /// Starts reading the window that begins with `frame`, if there should be one.
+    fn start_window(&self, drive: usize, state: &mut DriveWindows, frame: u64) -> Option<()> {
+        if state.next_len < MIN_WINDOW_LEN {
+            return None;
+        }
+        let index = self.extents.partition_point(|(first, _)| *first <= frame);
+        let (first, extent) = self.extents.get(index.checked_sub(1)?)?;
+        let stripe = extent.stripes.start + (frame - first);
+        let rest = extent.stripes.contains(&stripe);
+        let rest = rest.then_some(stripe..extent.stripes.end)?;
+        let frames = self.window_frames(&extent.layout, rest, state.next_len);
+        let offset = extent.layout.frame_offset(stripe);
+        let len = u32::try_from(extent.layout.frame_offset(stripe + frames) - offset).ok()?;
+        let (_permit, is_remote) = match &self.purpose {
+            Purpose::Repair { .. } => (None, false),
+            Purpose::Download { memory, remote } => {
+                let permit = Arc::clone(memory).try_acquire_many_owned(len).ok()?;
+                (Some(permit), remote.contains(drive))
+            }
+        };
+        let bytes = self.read(drive, extent.data, offset, len as usize);
+        let bytes = bytes.map_ok(|bytes| Bytes::from_owner(ChargedBytes { bytes, _permit }));
+        let bytes = bytes.boxed().shared();
+        // The first poll sends the request.
+        let has_waited = bytes.clone().now_or_never().is_none();
+        if has_waited && !is_remote {
+            // Complete the read even if it is no longer awaited: the drive cannot close before then.
+            tokio::spawn(bytes.clone().map(drop));
+        }
+        state.next_len = if has_waited || is_remote || self.is_repair() {
+            WINDOW_LEN.min(2 * state.next_len)
+        } else {
+            state.next_len / 2
+        };
+        state.end = frame + frames;
+        state.windows.push(Window {
+            frames: frame..state.end,
+            unread: frames,
+            offset,
+            bytes,
+        });
+        Some(())
+    }
+
+    /// Returns how many of the `rest` of an extent's frames a window of about `len` bytes has.
+    fn window_frames(&self, layout: &Layout, rest: Range<u64>, len: usize) -> u64 {
+        let frame_len = layout.frame_len(0).max(1);
+        let rest_frames = rest.end - rest.start;
+        let Purpose::Download { memory, .. } = &self.purpose else {
+            return rest_frames.min(WINDOW_LEN.div_ceil(frame_len) as u64);
+        };
+        // The windows of all drives take at most half of the free memory, so they shrink as more
+        // downloads run.
+        let share = memory.available_permits() / (2 * BLOCK_LEN);
+        let frames = len.div_ceil(frame_len).min(share);
+        let frames = frames.min(WINDOW_LEN / frame_len);
+        let frames = frames.max(MIN_WINDOW_LEN.div_ceil(frame_len)) as u64;
+        // A short remainder is not worth a request of its own.
+        let rest_len = layout.frame_offset(rest.end) - layout.frame_offset(rest.start);
+        if rest_frames <= frames + frames / 2 && rest_len <= WINDOW_LEN as u64 {
+            rest_frames
+        } else {
+            rest_frames.min(frames)
+        }
+    }
+
+    /// Reads a frame without a window, and enables windows if it has to wait.
+    fn read_alone(&self, drive: usize, frame: ShardRead) -> DriveFuture<Bytes> {
+        let mut bytes = self.read(drive, frame.data, frame.offset, frame.len);
+        if let Some(result) = (&mut bytes).now_or_never() {
+            return Box::pin(ready(result));
+        }
+        if let Some(mut state) = self.drives.get(drive).map(Mutex::lock) {
+            state.next_len = state.next_len.max(MIN_WINDOW_LEN);
+        }
+        bytes
+    }
+
+    fn read(&self, drive: usize, data: DataId, offset: u64, len: usize) -> DriveFuture<Bytes> {
+        let read = ShardRead {
+            data,
+            offset,
+            len,
+            direct: self.is_repair(),
+        };
+        match self.readers.get(drive) {
+            Some(reader) => reader.read(read),
+            None => Box::pin(ready(Err(Error::Missing))),
+        }
+    }
+
+    fn is_repair(&self) -> bool {
+        matches!(self.purpose, Purpose::Repair { .. })
+    }
+}
+
+/// Reads one drive's shard file of one extent.
+struct WindowReader {
+    read_ahead: Arc<ReadAhead>,
+    extent: usize,
+    drive: usize,
+}
+
+impl ShardReader for WindowReader {
+    fn read(&self, frame: ShardRead) -> DriveFuture<Bytes> {
+        let (read_ahead, drive) = (Arc::clone(&self.read_ahead), self.drive);
+        let number = read_ahead.frame_number(self.extent, frame);
+        let Some(window) = number.and_then(|number| read_ahead.window_for(drive, number)) else {
+            return read_ahead.read_alone(drive, frame);
+        };
         Box::pin(async move {
-            let pos = usize::try_from(frame.offset - window.range.start).unwrap_or(0);
-            let has_other_frames = window.range.end - window.range.start > frame.len as u64;
+            let pos = usize::try_from(frame.offset - window.offset).unwrap_or(0);
+            let has_other_frames = window.frames.end - window.frames.start > 1;
             match window.bytes.await {
                 Ok(bytes) if bytes.len() >= pos + frame.len => {
                     Ok(bytes.slice(pos..pos + frame.len))
@@ -189,63 +339,15 @@ impl ShardReader for ReadAheadReader {
                 Ok(_) => Err(Error::Corrupt("drive returned fewer bytes than requested")),
                 // Retry the frame alone, so that a bad sector affects only its own frame.
                 Err(Error::Corrupt(_) | Error::Io(_)) if has_other_frames => {
-                    read(&readers, drive_index, frame).await
+                    read_ahead.read_alone(drive, frame).await
                 }
                 // The window may have been requested long ago, while its node was unreachable.
-                Err(_) if mode == Mode::Remote => read(&readers, drive_index, frame).await,
+                Err(_) if !read_ahead.is_repair() => read_ahead.read_alone(drive, frame).await,
                 Err(error) => Err(error),
             }
         })
     }
 }
 
-fn read(readers: &ShardReaders, drive_index: usize, read: ShardRead) -> DriveFuture<Bytes> {
-    match readers.get(drive_index) {
-        Some(reader) => reader.read(read),
-        None => Box::pin(std::future::ready(Err(Error::Missing))),
-    }
-}
-
 #[cfg(test)]
-mod tests {
-    use types::DataId;
-
-    use super::*;
-
-    const FRAME_LEN: usize = 300 << 10;
-    const FILE_LEN: u64 = 9 * FRAME_LEN as u64 + 5;
-
-    /// A file in which each byte is its frame number, with a bad sector in the sixth frame. Records
-    /// the number of frames in each read.
-    struct FakeFile(Arc<Mutex<Vec<usize>>>);
-
-    impl ShardReader for FakeFile {
-        fn read(&self, read: ShardRead) -> DriveFuture<Bytes> {
-            assert!(read.direct && read.offset + read.len as u64 <= FILE_LEN);
-            self.0.lock().push(read.len.div_ceil(FRAME_LEN));
-            let all = (read.offset..).take(read.len);
-            let bytes = all.map(|pos| u8::try_from(pos / FRAME_LEN as u64).unwrap());
-            let bytes = Some(bytes.collect::<Bytes>()).filter(|bytes| !bytes.contains(&5));
-            Box::pin(std::future::ready(bytes.ok_or(Error::Corrupt("bad"))))
-        }
-    }
-
-    #[tokio::test]
-    async fn reads_in_windows_and_bad_sector_affects_one_frame() {
-        let reads = Arc::new(Mutex::new(Vec::new()));
-        let readers: ShardReaders = Arc::new([Box::new(FakeFile(Arc::clone(&reads))) as _]);
-        let reader = ReadAheadReader::new(&readers, 0, FILE_LEN, Mode::Direct);
-        for number in 0..10 {
-            let len = if number == 9 { 5 } else { FRAME_LEN };
-            let frame = reader.read(ShardRead {
-                data: DataId::from_bytes([1; 16]),
-                offset: u64::from(number) * FRAME_LEN as u64,
-                len,
-                direct: false,
-            });
-            let expected = (number != 5).then(|| Bytes::from(vec![number; len]));
-            assert!(frame.await.ok() == expected, "{number}");
-        }
-        assert_eq!(*reads.lock(), [4, 4, 2, 1, 1, 1, 1]);
-    }
-}
+mod tests;

@@ -1,6 +1,6 @@
 //! Streams the data of a version from k valid shards.
 
-use std::sync::atomic::Ordering;
+use std::ops::Range;
 use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
@@ -8,7 +8,6 @@ use drive::RecordKey;
 use erasure::{BLOCK_LEN, Layout, ShardKey, StripeSpan};
 use futures_util::stream::{self, Stream, StreamExt, TryStreamExt};
 use parking_lot::Mutex;
-use tokio::runtime::Handle;
 use tracing::Instrument;
 use types::{ByteRange, DataId, DataLocation, RecordHeader, Slot};
 
@@ -18,21 +17,12 @@ use crate::record::metadata::{Extent, ObjectMetadata};
 use crate::set::ErasureSet;
 use crate::set::position::Position;
 use crate::shards::content_check::ContentCheck;
-use crate::shards::offload::poll_on_thread;
+use crate::shards::downloads::{ActiveRead, Downloads};
+use crate::shards::read_ahead::{MIN_WINDOW_LEN, PlannedExtent, ReadAhead};
 use crate::shards::{ExtentReader, ShardReaders, Verification, inline, map_unproven_loss};
 
-/// How many stripes are read concurrently for one body, including the one that the client is
-/// waiting for.
-const READ_AHEAD: usize = 2;
-/// Read-ahead is disabled above this many concurrent bodies. They keep the drives busy anyway, and
-/// memory stays bounded.
-const MAX_READ_AHEAD_BODIES: u64 = 16;
-/// A large upload pool raises that limit to one body per this many bytes.
-const POOL_BYTES_PER_READ_AHEAD_BODY: u64 = 16 << 20;
-/// The maximum number of bodies that are read on dedicated threads. Each buffers about ten blocks.
-const MAX_OFFLOADED_BODIES: usize = 8;
-/// Ranges below this many bytes would be sent before a dedicated thread had started.
-const MIN_OFFLOAD_LEN: u64 = 4 << 20;
+/// Shorter ranges, in bytes, gain too little from windows to justify the memory.
+const MIN_READ_AHEAD_LEN: u64 = 2 * BLOCK_LEN as u64 + 1;
 /// Up to this many bytes that the caller verifies are read without the rest of their frames.
 const MAX_UNFRAMED_LEN: u64 = 256 << 10;
 
@@ -162,7 +152,7 @@ impl StoredVersion {
         let map_error = map_unproven_loss(&self.set);
         let mut start = 0;
         let mut ranges = Vec::new();
-        for extent in &self.metadata.extents {
+        for (index, extent) in self.metadata.extents.iter().enumerate() {
             let end = start + extent.size;
             let extent_range = ByteRange {
                 start: range.start.clamp(start, end) - start,
@@ -170,10 +160,12 @@ impl StoredVersion {
             };
             start = end;
             if !extent_range.is_empty() {
-                ranges.push((extent.clone(), extent_range));
+                ranges.push((index, extent_range));
             }
         }
-        let in_files = ranges.iter().map(|(extent, _)| extent);
+        let in_files = ranges
+            .iter()
+            .map(|(index, _)| &self.metadata.extents[*index]);
         let in_files = in_files.filter(|extent| extent.data_location == DataLocation::File);
         let files: Arc<[DataId]> = in_files.map(|extent| extent.data).collect();
         let readers = if files.is_empty() {
@@ -181,15 +173,33 @@ impl StoredVersion {
         } else {
             Arc::clone(self.readers.get_or_init(|| self.set.open_readers(&files)))
         };
-        let chunks = stream::iter(ranges).flat_map(move |(extent, extent_range)| {
-            Arc::clone(&self).stream_extent(
-                Arc::clone(&readers),
-                extent,
-                extent_range,
+        let body_len = ranges.iter().map(|(_, range)| range.len()).sum();
+        let read_ahead = (body_len >= MIN_READ_AHEAD_LEN && !files.is_empty()).then(|| {
+            let plan = |&(index, range): &(usize, ByteRange)| {
+                plan_extent(&self.metadata.extents[index], range, verification)
+            };
+            ReadAhead::for_download(&self.set, Arc::clone(&readers), ranges.iter().map(plan))
+        });
+        let extents = stream::iter(ranges).enumerate();
+        let chunks = extents.flat_map(move |(position, (index, range))| {
+            let (readers, windowed) = match &read_ahead {
+                Some(ahead) => (ahead.readers_of(position), ahead.stripes_of(position)),
+                None => (Arc::clone(&readers), 0..0),
+            };
+            let extent = self.metadata.extents[index].clone();
+            let mode = ReadMode {
                 verification,
-            )
+                body_len,
+                windowed,
+            };
+            Arc::clone(&self).stream_extent(readers, extent, range, mode)
         });
         chunks.map_err(map_error)
+    }
+
+    /// Returns the resources that the downloads of this version's store share.
+    pub fn downloads(&self) -> &Arc<Downloads> {
+        &self.set.downloads
     }
 
     /// Returns the set and the key under which the version was found.
@@ -241,7 +251,7 @@ impl StoredVersion {
         readers: ShardReaders,
         extent: Extent,
         range: ByteRange,
-        verification: Verification,
+        mode: ReadMode,
     ) -> stream::BoxStream<'static, Result<Bytes, Error>> {
         if extent.data_location == DataLocation::Inline {
             let read = async move {
@@ -262,28 +272,23 @@ impl StoredVersion {
             };
             return stream::once(read).map(trim).flatten().boxed();
         }
-        let set = &self.set;
-        let mut shards = ExtentReader {
+        let (set, verification, body_len) = (&self.set, mode.verification, mode.body_len);
+        let shards = ExtentReader {
             verification,
             ..set.extent_reader_with(readers, &self.loc.record_key, self.loc.slot, &extent)
         };
-        let active = ActiveRead::start(&self.set);
-        let read_ahead = active.read_ahead();
-        let offload = range.len() >= MIN_OFFLOAD_LEN && active.has_spare_core();
-        let spans: Vec<_> = shards.layout.spans(range).collect();
-        if let (Some(first), Some(last)) = (spans.first(), spans.last()) {
-            shards.read_ahead_remote_drives(first.stripe..=last.stripe);
-        }
+        let active = ActiveRead::start(&set.downloads);
+        let cores = set.downloads.cores.clone();
+        let spans = shards.layout.spans(range);
         let source = Arc::new(ExtentSource {
             version: self,
             extent,
             shards: Mutex::new(shards),
-            is_unframed: verification == Verification::ByCaller && range.len() <= MAX_UNFRAMED_LEN,
+            mode,
         });
         let reader = Arc::clone(&source);
-        let blocks = stream::iter(spans)
-            .map(move |span| Arc::clone(&reader).read(span))
-            .buffered(read_ahead);
+        let reads = stream::iter(spans).map(move |span| Arc::clone(&reader).read(span));
+        let blocks = cores.run_in_order(body_len, active.concurrency(), reads);
         let mut offset = range.start;
         let chunks = blocks.map(move |block| -> Result<Vec<Bytes>, Error> {
             let _active = &active;
@@ -301,11 +306,7 @@ impl StoredVersion {
                 Err(error) => vec![Err(error)],
             })
         };
-        if offload {
-            poll_on_thread(chunks).map(flat).flatten().boxed()
-        } else {
-            chunks.map(flat).flatten().boxed()
-        }
+        chunks.map(flat).flatten().boxed()
     }
 
     fn key_ref(&self) -> inline::KeyRef {
@@ -316,14 +317,58 @@ impl StoredVersion {
     }
 }
 
+/// How the stripes of an extent are read.
+struct ReadMode {
+    verification: Verification,
+    /// The length of the whole range in bytes, across all extents.
+    body_len: u64,
+    /// The stripes that windows cover.
+    windowed: Range<u64>,
+}
+
+impl ReadMode {
+    /// Returns whether to try reading only the bytes of a span, and not the rest of their frames.
+    fn is_unframed(&self, layout: &Layout, span: &StripeSpan) -> bool {
+        self.verification == Verification::ByCaller
+            && !self.windowed.contains(&span.stripe)
+            && (self.body_len <= MAX_UNFRAMED_LEN || is_partial(layout, span))
+    }
+}
+
+fn is_partial(layout: &Layout, span: &StripeSpan) -> bool {
+    span.bytes.len() < layout.block_len(span.stripe)
+}
+
+/// Returns the stripes of a non-empty range that are read in windows.
+///
+/// If the caller verifies the data, that excludes large frames of which only a part is needed. For
+/// small frames, the additional requests would cost more than they save.
+fn plan_extent(extent: &Extent, range: ByteRange, verification: Verification) -> PlannedExtent {
+    let layout = Layout::new(extent.geometry, extent.size);
+    let block = BLOCK_LEN as u64;
+    let mut stripes = range.start / block..range.end.div_ceil(block);
+    if extent.data_location == DataLocation::Inline {
+        stripes = 0..0;
+    } else if verification == Verification::ByCaller && layout.frame_len(0) >= MIN_WINDOW_LEN {
+        stripes.start = range.start.div_ceil(block);
+        if range.end < extent.size {
+            stripes.end = range.end / block;
+        }
+    }
+    PlannedExtent {
+        data: extent.data,
+        layout,
+        stripes,
+    }
+}
+
 /// Reads an extent, and switches to the new shards if the version is re-encoded during the read.
 /// The old files survive only on drives that have kept them open.
 struct ExtentSource {
     version: Arc<StoredVersion>,
     extent: Extent,
     shards: Mutex<ExtentReader>,
-    /// Whether to try reading only the requested bytes.
-    is_unframed: bool,
+    mode: ReadMode,
 }
 
 impl ExtentSource {
@@ -332,7 +377,7 @@ impl ExtentSource {
             let shards = self.shards.lock().clone();
             // A stripe covers the same data in every geometry.
             span.shard_len = shards.layout.shard_len(span.stripe);
-            if self.is_unframed
+            if self.mode.is_unframed(&shards.layout, &span)
                 && let Some(chunks) = shards.read_unverified(&span).await
             {
                 return Ok(chunks);
@@ -386,40 +431,6 @@ impl ExtentSource {
             verification,
             ..set.extent_reader(&loc.record_key, loc.slot, extent)
         })
-    }
-}
-
-/// Counts a response body as active until it is dropped.
-struct ActiveRead(Arc<ErasureSet>);
-
-impl ActiveRead {
-    fn start(set: &Arc<ErasureSet>) -> Self {
-        set.active_reads.fetch_add(1, Ordering::Relaxed);
-        Self(Arc::clone(set))
-    }
-
-    /// Returns how many stripes to read concurrently.
-    fn read_ahead(&self) -> usize {
-        let bodies = self.0.active_reads.load(Ordering::Relaxed) as u64;
-        let limit = self.0.services.upload_pool.capacity() / POOL_BYTES_PER_READ_AHEAD_BODY;
-        if bodies <= limit.max(MAX_READ_AHEAD_BODIES) {
-            READ_AHEAD
-        } else {
-            1
-        }
-    }
-
-    /// Returns whether there are two cores per body, for reading and sending, plus a spare one.
-    /// With fewer, a dedicated thread costs more and is no faster.
-    fn has_spare_core(&self) -> bool {
-        let bodies = self.0.active_reads.load(Ordering::Relaxed);
-        2 * bodies < Handle::current().metrics().num_workers() && bodies <= MAX_OFFLOADED_BODIES
-    }
-}
-
-impl Drop for ActiveRead {
-    fn drop(&mut self) {
-        self.0.active_reads.fetch_sub(1, Ordering::Relaxed);
     }
 }
 

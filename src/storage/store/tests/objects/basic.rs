@@ -265,9 +265,9 @@ async fn open_read_survives_overwrite_and_delete() {
     }
 }
 
-/// With spare cores, the body is read on a dedicated thread.
+/// With idle cores, the stripes are read on other threads.
 #[tokio::test(flavor = "multi_thread", worker_threads = 4)]
-async fn large_body_is_read_correctly_on_dedicated_thread() {
+async fn large_body_is_read_correctly_on_other_threads() {
     let fixture = Fixture::new(2, 2);
     let bytes = content(11 << 20 | 5, 1);
     let store = fixture.store(1);

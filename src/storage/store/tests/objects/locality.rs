@@ -10,7 +10,7 @@ use types::{ByteRange, NodeId};
 use crate::fixture::{Fixture, content, delete, find, get, put, quiesce, read_range};
 
 /// Returns 4 nodes with 4 drives each at 12+4, and a store on the first node.
-fn cluster() -> (Fixture, Arc<Store>) {
+pub(crate) fn cluster() -> (Fixture, Arc<Store>) {
     let fixture = Fixture {
         nodes: (0..16).map(|drive| NodeId::new(drive % 4)).collect(),
         ..Fixture::new(12, 4)
@@ -114,7 +114,7 @@ async fn stale_local_drives_do_not_decide_a_lookup() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn download_reads_three_stripes_per_remote_request() {
+async fn download_reads_remote_drives_in_growing_windows() {
     let (fixture, store) = cluster();
     let bytes = content((9 << 20) + 5, 1);
     put(&store, "k", &bytes).await;
@@ -125,7 +125,7 @@ async fn download_reads_three_stripes_per_remote_request() {
     assert!(get(&store, "k").await.unwrap() == bytes);
     // Each node has three data shards. The last stripe has data in only five shards.
     assert!((27..=30).contains(&reads(0)), "{}", reads(0));
-    assert_eq!([1, 2, 3].map(reads), [3 * 4; 3]);
+    assert_eq!([1, 2, 3].map(reads), [3 * 2; 3]);
     for (start, end) in [
         (1, 3 << 20),
         (1_500_000, 6_000_000),

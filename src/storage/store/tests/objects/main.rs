@@ -8,6 +8,7 @@ mod catch_up;
 mod copy;
 mod damage;
 mod deletes;
+mod downloads;
 mod drive_link;
 mod drive_replacement;
 mod encrypted;
