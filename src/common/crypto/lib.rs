@@ -38,7 +38,7 @@ pub use keystream::Keystream;
 #[cfg(feature = "recorder")]
 pub use recorder::{detect_nonce_reuse, recorded_nonce_count};
 pub use stream::{
-    EncryptedPart, StreamDecryptor, StreamEncryptor, ciphertext_len, ciphertext_range,
+    ChunkBatch, EncryptedPart, StreamDecryptor, StreamEncryptor, ciphertext_len, ciphertext_range,
     plaintext_len,
 };
 pub use version_mac::{VersionMac, VersionMacTag};

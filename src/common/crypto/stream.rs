@@ -3,8 +3,10 @@
 //! 2015).
 
 use std::collections::VecDeque;
+use std::ops::Range;
+use std::sync::Arc;
 
-use bytes::{Bytes, BytesMut};
+use bytes::{BufMut, Bytes, BytesMut};
 use types::ByteRange;
 
 use crate::CryptoError;
@@ -16,8 +18,9 @@ pub(crate) const CHUNK_LEN: u64 = 64 << 10;
 pub(crate) const TAG_LEN: usize = 16;
 
 const TAG_LEN_U64: u64 = TAG_LEN as u64;
-/// How many output buffers a decryptor keeps: about as many as a connection has queued.
-const REUSED_BUFFERS_MAX: usize = 4;
+/// The most chunks in a [`ChunkBatch`]. Their plaintext is one write to the client, and is still in
+/// the CPU cache at that time.
+const BATCH_CHUNKS: u64 = 4;
 
 /// Returns the ciphertext length for a plaintext of `size` bytes.
 pub fn ciphertext_len(size: u64) -> u64 {
@@ -90,8 +93,9 @@ pub fn ciphertext_range(parts: &[EncryptedPart], range: ByteRange) -> ByteRange 
 }
 
 /// A position in the chunk sequence of one part.
+#[derive(Clone)]
 struct ChunkCursor {
-    cipher: Cipher,
+    cipher: Arc<Cipher>,
     size: u64,
     /// The index of the next chunk.
     next_index: u64,
@@ -100,7 +104,7 @@ struct ChunkCursor {
 impl ChunkCursor {
     fn new(key: &DataKey, part: &EncryptedPart) -> Self {
         Self {
-            cipher: key.part_cipher(part),
+            cipher: Arc::new(key.part_cipher(part)),
             size: part.size,
             next_index: 0,
         }
@@ -173,15 +177,13 @@ impl StreamEncryptor {
     }
 }
 
-/// Decrypts a byte range of an object incrementally.
+/// Divides the ciphertext of a byte range into batches that can be decrypted in any order.
 pub struct StreamDecryptor {
     key: DataKey,
     parts: std::vec::IntoIter<(EncryptedPart, ByteRange)>,
     current: Option<(ChunkCursor, ByteRange)>,
-    /// Holds an incomplete chunk between calls.
-    partial: BytesMut,
-    /// Recent output buffers, oldest first. Reusing them avoids zeroing new memory.
-    outputs: VecDeque<Bytes>,
+    /// The ciphertext that is in no batch yet.
+    input: Pieces,
 }
 
 impl StreamDecryptor {
@@ -195,81 +197,140 @@ impl StreamDecryptor {
             key: key.clone(),
             parts: ranges.into_iter(),
             current: None,
-            partial: BytesMut::new(),
-            outputs: VecDeque::new(),
+            input: Pieces::default(),
         }
     }
 
-    /// Consumes ciphertext and returns the requested plaintext of all chunks that it completes.
-    ///
-    /// The output is a single buffer, because each buffer may cost one write to the client.
-    ///
-    /// # Errors
-    ///
-    /// [`CryptoError`] if a chunk fails authentication or the input extends past the range.
-    pub fn update(&mut self, mut input: Bytes) -> Result<Bytes, CryptoError> {
-        let capacity = self.partial.len() + input.len();
-        let mut output = None;
-        let mut start = 0;
-        let mut end = 0;
-        while !input.is_empty() {
-            if self.current.is_none() {
-                self.current = self.parts.next().map(|(part, part_range)| {
-                    let mut cursor = ChunkCursor::new(&self.key, &part);
-                    cursor.next_index = part_range.start / CHUNK_LEN;
-                    (cursor, part_range)
-                });
-            }
-            let (cursor, part_range) = self.current.as_mut().ok_or(CryptoError)?;
-            let span = cursor.range();
-            let chunk_len = cursor.len() + TAG_LEN;
-            // Only a chunk that is split between inputs is copied.
-            let contiguous = (self.partial.is_empty() && input.len() >= chunk_len)
-                .then(|| input.split_to(chunk_len));
-            if contiguous.is_none() {
-                self.partial.reserve(chunk_len - self.partial.len());
-                if !fill(&mut self.partial, &mut input, chunk_len) {
-                    break;
-                }
-            }
-            let chunk = contiguous.as_deref().unwrap_or(&self.partial);
-            let (ciphertext, tag) = chunk.split_last_chunk().ok_or(CryptoError)?;
-            let output = output.get_or_insert_with(|| output_buffer(&mut self.outputs, capacity));
-            let plaintext = output.get_mut(end..end + cursor.len()).ok_or(CryptoError)?;
-            let cipher = &cursor.cipher;
-            let nonce = cursor.nonce()?;
-            cipher.decrypt_into(nonce, ciphertext, tag, plaintext)?;
-            self.partial.clear();
-            cursor.next_index += 1;
-            let offset_in_chunk = |bound: u64| {
-                usize::try_from(bound.clamp(span.start, span.end) - span.start)
-                    .map_err(|_| CryptoError)
-            };
-            // Only the first chunk can start before the range.
-            start += offset_in_chunk(part_range.start)?;
-            end += offset_in_chunk(part_range.end)?;
-            if span.end >= part_range.end {
-                self.current = None;
-            }
+    /// Appends ciphertext, without copying it.
+    pub fn push(&mut self, ciphertext: Bytes) {
+        self.input.push(ciphertext);
+    }
+
+    /// Returns the next batch, or `None` if it needs more ciphertext or the range has ended.
+    pub fn next_batch(&mut self) -> Option<ChunkBatch> {
+        if self.current.is_none() {
+            let (part, part_range) = self.parts.next()?;
+            let mut cursor = ChunkCursor::new(&self.key, &part);
+            cursor.next_index = part_range.start / CHUNK_LEN;
+            self.current = Some((cursor, part_range));
         }
-        let Some(output) = output.map(BytesMut::freeze) else {
-            return Ok(Bytes::new());
+        let (cursor, part_range) = self.current.as_mut()?;
+        let start = cursor.range().start;
+        let wanted_end = part_range.end.min(start + BATCH_CHUNKS * CHUNK_LEN);
+        let end = wanted_end.next_multiple_of(CHUNK_LEN).min(cursor.size);
+        let relative = |offset: u64| usize::try_from(offset.saturating_sub(start)).ok();
+        let input_len = usize::try_from(ciphertext_len(end - start)).ok()?;
+        let batch = ChunkBatch {
+            len: relative(end)?,
+            wanted: relative(part_range.start)?..relative(wanted_end)?,
+            input: self.input.split_to(input_len)?,
+            cursor: cursor.clone(),
         };
-        let plaintext = output.slice(start..end);
-        if self.current.is_some() {
-            self.outputs.push_back(output);
+        cursor.next_index += BATCH_CHUNKS;
+        if wanted_end == part_range.end {
+            self.current = None;
         }
-        Ok(plaintext)
+        Some(batch)
     }
 }
 
-/// Returns a buffer of at least `len` bytes: the oldest of `outputs`, if it is no longer in use.
-fn output_buffer(outputs: &mut VecDeque<Bytes>, len: usize) -> BytesMut {
-    let is_full = outputs.len() >= REUSED_BUFFERS_MAX;
-    let oldest = outputs.pop_front_if(|oldest| is_full || oldest.is_unique());
-    let oldest = oldest.and_then(|oldest| oldest.try_into_mut().ok());
-    let reusable = oldest.filter(|oldest| oldest.len() >= len);
-    reusable.unwrap_or_else(|| BytesMut::zeroed(len))
+/// Consecutive encrypted chunks of one part.
+pub struct ChunkBatch {
+    cursor: ChunkCursor,
+    input: Pieces,
+    /// The plaintext length of the chunks.
+    len: usize,
+    wanted: Range<usize>,
+}
+
+impl ChunkBatch {
+    /// Returns the length of the buffer that [`Self::decrypt`] needs.
+    pub fn output_len(&self) -> usize {
+        self.len
+    }
+
+    /// Returns the part of the output that lies within the decryptor's range. It is never empty.
+    pub fn wanted(&self) -> Range<usize> {
+        self.wanted.clone()
+    }
+
+    /// Decrypts and authenticates all chunks.
+    ///
+    /// A chunk that is split between inputs is joined in `output` and decrypted there, because the
+    /// cipher accepts only contiguous data.
+    ///
+    /// # Errors
+    ///
+    /// [`CryptoError`] if a chunk fails authentication or `output` has another length than
+    /// [`Self::output_len`]. The caller must then discard all of `output`.
+    pub fn decrypt(mut self, output: &mut [u8]) -> Result<(), CryptoError> {
+        if output.len() != self.len {
+            return Err(CryptoError);
+        }
+        for plaintext in output.chunks_mut(self.cursor.len()) {
+            let (cipher, nonce) = (&self.cursor.cipher, self.cursor.nonce()?);
+            let mut tag = [0; TAG_LEN];
+            if self.input.first_len() >= plaintext.len() {
+                let ciphertext = self.input.take_contiguous(plaintext.len());
+                self.input.move_to(&mut tag);
+                cipher.decrypt_into(nonce, &ciphertext, &tag, plaintext)?;
+            } else {
+                self.input.move_to(plaintext);
+                self.input.move_to(&mut tag);
+                cipher.decrypt(nonce, &[], plaintext, tag)?;
+            }
+            self.cursor.next_index += 1;
+        }
+        Ok(())
+    }
+}
+
+/// A queue of bytes in several non-empty buffers.
+#[derive(Default)]
+struct Pieces {
+    buffers: VecDeque<Bytes>,
+    len: usize,
+}
+
+impl Pieces {
+    fn push(&mut self, bytes: Bytes) {
+        if !bytes.is_empty() {
+            self.len += bytes.len();
+            self.buffers.push_back(bytes);
+        }
+    }
+
+    /// Removes the first `len` bytes, if there are as many.
+    fn split_to(&mut self, len: usize) -> Option<Self> {
+        if self.len < len {
+            return None;
+        }
+        let mut front = Self::default();
+        while front.len < len {
+            front.push(self.take_contiguous(len - front.len));
+        }
+        Some(front)
+    }
+
+    /// Removes up to `len` bytes of the first buffer.
+    fn take_contiguous(&mut self, len: usize) -> Bytes {
+        let whole = self.buffers.pop_front_if(|first| first.len() <= len);
+        let taken = whole.or_else(|| Some(self.buffers.front_mut()?.split_to(len)));
+        let taken = taken.unwrap_or_default();
+        self.len -= taken.len();
+        taken
+    }
+
+    /// Moves the first bytes to `target`. There must be enough of them.
+    fn move_to(&mut self, mut target: &mut [u8]) {
+        while !target.is_empty() && self.len > 0 {
+            target.put(self.take_contiguous(target.len()));
+        }
+    }
+
+    fn first_len(&self) -> usize {
+        self.buffers.front().map_or(0, Bytes::len)
+    }
 }
 
 /// Moves bytes from `input` until `buffer` has `len` bytes. Returns whether it does.
@@ -327,9 +388,18 @@ mod tests {
         let mut decryptor = StreamDecryptor::new(&key(), parts, range);
         let mut decrypted = Vec::new();
         for input in encrypted.chunks(input_len) {
-            decrypted.extend(decryptor.update(Bytes::copy_from_slice(input))?);
+            decryptor.push(Bytes::copy_from_slice(input));
+            while let Some(batch) = decryptor.next_batch() {
+                decrypted.extend(decrypt_batch(batch)?);
+            }
         }
         Ok(decrypted)
+    }
+
+    fn decrypt_batch(batch: ChunkBatch) -> Result<Vec<u8>, CryptoError> {
+        let (mut output, wanted) = (vec![0; batch.output_len()], batch.wanted());
+        batch.decrypt(&mut output)?;
+        Ok(output[wanted].to_vec())
     }
 
     proptest! {
@@ -337,7 +407,7 @@ mod tests {
         #[test]
         fn any_range_round_trips(
             sizes in proptest::collection::vec(
-                prop_oneof![0..200u64, 65_500..65_600u64, 131_000..200_000u64],
+                prop_oneof![0..200u64, 65_500..65_600u64, 131_000..600_000u64],
                 1..4,
             ),
             ends in any::<(u64, u64)>(),
@@ -415,25 +485,34 @@ mod tests {
     }
 
     #[test]
-    fn output_buffer_is_reused_only_after_it_is_dropped() {
-        let size = 4 * CHUNK_LEN;
-        let (parts, plain) = object(&[size]);
-        let mut encrypted = Bytes::from(encrypt(&parts, &plain, 70_000));
-        let mut decryptor = StreamDecryptor::new(&key(), &parts, ByteRange::full(size));
-        let mut next = || {
-            let chunk = encrypted.split_to(CHUNK_LEN as usize + TAG_LEN);
-            decryptor.update(chunk).unwrap()
-        };
-        let first = next();
-        let second = next();
-        let mut expected = plain.chunks(CHUNK_LEN as usize);
-        assert_eq!(first, expected.next().unwrap());
-        let address = first.as_ptr();
-        drop(first);
-        let third = next();
-        let fourth = next();
-        assert_eq!(third.as_ptr(), address);
-        assert!([second, third, fourth].iter().eq(expected));
+    fn batches_join_short_inputs_and_decrypt_in_any_order() {
+        let (parts, plain) = object(&[9 * CHUNK_LEN + 1, 5]);
+        let mut decryptor = StreamDecryptor::new(&key(), &parts, ByteRange::full(u64::MAX));
+        let mut batches = Vec::new();
+        // The shards of a stripe with twelve data shards.
+        for shard in encrypt(&parts, &plain, 70_000).chunks(87_382) {
+            decryptor.push(Bytes::copy_from_slice(shard));
+            batches.extend(std::iter::from_fn(|| decryptor.next_batch()));
+        }
+        let lens: Vec<usize> = batches.iter().map(ChunkBatch::output_len).collect();
+        assert_eq!(lens, [256 << 10, 256 << 10, (64 << 10) + 1, 5]);
+        let reversed = batches.into_iter().rev().map(decrypt_batch);
+        let mut decrypted: Vec<_> = reversed.collect::<Result<_, _>>().unwrap();
+        decrypted.reverse();
+        assert!(decrypted.concat() == plain);
+    }
+
+    #[test]
+    fn input_may_be_split_anywhere_in_a_chunk_or_tag() {
+        let (parts, plain) = object(&[40]);
+        let mut encrypted = encrypt(&parts, &plain, 40);
+        for input_len in 1..=encrypted.len() {
+            let all = |encrypted: &[u8]| decrypt(&parts, encrypted, ByteRange::full(40), input_len);
+            assert_eq!(all(&encrypted).unwrap(), plain);
+            encrypted[input_len - 1] ^= 1;
+            assert_eq!(all(&encrypted), Err(CryptoError));
+            encrypted[input_len - 1] ^= 1;
+        }
     }
 
     #[test]

@@ -4,22 +4,26 @@
 //! If decryption fails, the read resumes with frame checksums, which identify the corrupt shard.
 
 use std::sync::Arc;
+use std::task::{Poll, ready};
 
 use bytes::Bytes;
-use crypto::{CryptoError, DataKey, EncryptedPart, StreamDecryptor, ciphertext_range};
-use futures_util::{StreamExt, TryStreamExt, stream};
-use store::{Error, Extent, StoredVersion, Verification};
+use crypto::{ChunkBatch, CryptoError, DataKey, EncryptedPart, StreamDecryptor, ciphertext_range};
+use futures_util::stream::{self, BoxStream};
+use futures_util::{StreamExt, TryStreamExt};
+use store::{Downloads, Error, Extent, StoredVersion, Verification};
 use types::ByteRange;
 
 use crate::response::ObjectBytes;
+
+/// Decrypted pieces. After either kind of error, the rest is of no use.
+type Plaintext = BoxStream<'static, Result<Result<Bytes, CryptoError>, Error>>;
 
 /// The state of a streaming read.
 struct DecryptingReader {
     runs: Vec<EncryptedPart>,
     /// The plaintext range not yet returned.
     remaining: ByteRange,
-    ciphertext: ObjectBytes,
-    decryptor: StreamDecryptor,
+    plaintext: Plaintext,
     /// What a retry with frame checksums needs; `None` once that retry has started.
     retry: Option<(Arc<StoredVersion>, DataKey)>,
 }
@@ -39,14 +43,16 @@ pub(super) fn decrypt_shared(
     if let Some(pieces) = decrypt_inline(&found, &runs, range, key) {
         return stream::iter(pieces).map(Ok).boxed();
     }
-    let ciphertext = Arc::clone(&found)
-        .stream_with(ciphertext_range(&runs, range), Verification::ByCaller)
-        .boxed();
     let reader = DecryptingReader {
-        decryptor: StreamDecryptor::new(key, &runs, range),
+        plaintext: decrypt_range(
+            Arc::clone(&found),
+            &runs,
+            range,
+            key,
+            Verification::ByCaller,
+        ),
         runs,
         remaining: range,
-        ciphertext,
         retry: Some((found, key.clone())),
     };
     stream::try_unfold(Box::new(reader), DecryptingReader::next).boxed()
@@ -62,19 +68,57 @@ fn decrypt_inline(
 ) -> Option<Vec<Bytes>> {
     let pieces = found.unverified_inline_data(ciphertext_range(runs, range))?;
     let mut decryptor = StreamDecryptor::new(key, runs, range);
-    let plaintext = pieces.into_iter().map(|piece| decryptor.update(piece));
-    let mut plaintext: Vec<Bytes> = plaintext.collect::<Result<_, _>>().ok()?;
-    plaintext.retain(|piece| !piece.is_empty());
+    pieces.into_iter().for_each(|piece| decryptor.push(piece));
+    let batches = std::iter::from_fn(|| decryptor.next_batch());
+    let plaintext = batches.map(|batch| decrypt_batch(found.downloads(), batch));
+    let plaintext: Vec<Bytes> = plaintext.collect::<Result<_, _>>().ok()?;
     let len: u64 = plaintext.iter().map(|piece| piece.len() as u64).sum();
     (len == range.len()).then_some(plaintext)
+}
+
+/// Reads and decrypts a range once, on several cores if they are idle.
+fn decrypt_range(
+    found: Arc<StoredVersion>,
+    runs: &[EncryptedPart],
+    range: ByteRange,
+    key: &DataKey,
+    verification: Verification,
+) -> Plaintext {
+    let downloads = Arc::clone(found.downloads());
+    let ciphertext = found.stream_with(ciphertext_range(runs, range), verification);
+    let mut ciphertext = ciphertext.boxed();
+    let mut decryptor = StreamDecryptor::new(key, runs, range);
+    let batches = stream::poll_fn(move |context| {
+        loop {
+            if let Some(batch) = decryptor.next_batch() {
+                return Poll::Ready(Some(Ok(batch)));
+            }
+            match ready!(ciphertext.poll_next_unpin(context)?) {
+                Some(piece) => decryptor.push(piece),
+                None => return Poll::Ready(None),
+            }
+        }
+    });
+    let cores = downloads.cores.clone();
+    let jobs = batches.map(move |batch: Result<ChunkBatch, Error>| {
+        let downloads = Arc::clone(&downloads);
+        async move { Ok(decrypt_batch(&downloads, batch?)) }
+    });
+    cores.run_in_order(range.len(), 1, jobs).boxed()
+}
+
+/// Returns the requested plaintext of a batch, once all of its tags are verified.
+fn decrypt_batch(downloads: &Downloads, batch: ChunkBatch) -> Result<Bytes, CryptoError> {
+    let (len, wanted) = (batch.output_len(), batch.wanted());
+    let buffers = &downloads.plaintext_buffers;
+    let plaintext = buffers.fill(len, |output| batch.decrypt(output))?;
+    Ok(plaintext.slice(wanted))
 }
 
 impl DecryptingReader {
     async fn next(mut self: Box<Self>) -> Result<Option<(Bytes, Box<Self>)>, Error> {
         while !self.remaining.is_empty() {
-            let piece = self.ciphertext.try_next().await?.ok_or(Error::Damaged)?;
-            match self.decryptor.update(piece) {
-                Ok(plaintext) if plaintext.is_empty() => {}
+            match self.plaintext.try_next().await?.ok_or(Error::Damaged)? {
                 Ok(plaintext) => {
                     self.remaining.start += plaintext.len() as u64;
                     return Ok(Some((plaintext, self)));
@@ -87,13 +131,8 @@ impl DecryptingReader {
 
     fn retry_with_frame_checks(&mut self) -> Result<(), Error> {
         let (found, key) = self.retry.take().ok_or(Error::Damaged)?;
-        self.ciphertext = found
-            .stream_with(
-                ciphertext_range(&self.runs, self.remaining),
-                Verification::FrameChecksums,
-            )
-            .boxed();
-        self.decryptor = StreamDecryptor::new(&key, &self.runs, self.remaining);
+        let verification = Verification::FrameChecksums;
+        self.plaintext = decrypt_range(found, &self.runs, self.remaining, &key, verification);
         Ok(())
     }
 }

@@ -112,14 +112,19 @@ impl Client {
         let parts: Vec<EncryptedPart> = metadata.extents.iter().map(Extent::to_segment).collect();
         let mut decryptor = StreamDecryptor::new(&data_key, &parts, ByteRange::full(u64::MAX));
         let len = stored.len() as u64;
-        let plain = decryptor.update(stored.into());
-        let plain = plain.expect("every chunk decrypts");
+        decryptor.push(stored.into());
+        let mut plain = Vec::new();
+        while let Some(batch) = decryptor.next_batch() {
+            let mut output = vec![0; batch.output_len()];
+            batch.decrypt(&mut output).expect("every chunk decrypts");
+            plain.extend(output);
+        }
         let expected_len: u64 = parts
             .iter()
             .map(|part| crypto::ciphertext_len(part.size))
             .sum();
         assert_eq!(len, expected_len, "the ciphertext is complete");
-        plain.into()
+        plain
     }
 
     /// Replaces the current version's envelope, which must be invisible to readers.
