@@ -43,6 +43,7 @@
 //! | `counters` | Metrics |
 //! | `protocol` | Parameters, results and forwarded messages |
 //! | `record`, `encoding` | Record metadata and location; erasure coding and digests |
+//! | `idle_cores` | Parallel work for one request while cores are idle |
 //! | `error` | Error types |
 //!
 //! Two methods of `ErasureSet` are called from lower rows: `dispatch`, to reach the leaseholder,
@@ -79,6 +80,7 @@ mod fixture;
 #[cfg(feature = "fuzz")]
 pub mod fuzz;
 mod heal;
+mod idle_cores;
 mod list;
 mod metadata_update;
 mod multipart;
@@ -105,6 +107,7 @@ pub use heal::scrub::Scrub;
 pub use list::versions::{ListedVersion, VersionsPage, VersionsRequest};
 pub use list::{ListItem, ListPage, ListRequest};
 
+pub use idle_cores::IdleCores;
 pub use object::revision::{VersionChoice, revision_of};
 pub use protocol::foreign::{ForeignMetadata, ForeignRemoval, ForeignVersion};
 pub use protocol::heal::{
@@ -129,12 +132,11 @@ pub use record::metadata::{
 pub use record::receipt::{Receipt, ReceiptState};
 pub use relocation::space::DriveSpace;
 pub use set::bucket_state::{BucketStateSource, ClusterClock};
+pub use set::downloads::Downloads;
 pub use set::lifecycle_source::{LifecycleChange, LifecycleSource};
 pub use set::services::{HISTORY_WINDOW_LEN, QUEUE_WINDOW_LEN, StoreServices};
 pub use shards::Verification;
 pub use shards::body::Body;
-pub use shards::downloads::Downloads;
-pub use shards::offload::IdleCores;
 pub use shards::pieces::PieceReader;
 pub use shards::stream::StoredVersion;
 pub use store::drain::BucketWriteGuard;

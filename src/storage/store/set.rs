@@ -5,6 +5,7 @@
 mod absence_proof;
 pub(crate) mod backlog;
 pub(crate) mod bucket_state;
+pub(crate) mod downloads;
 mod extra_parity;
 pub(crate) mod fences;
 pub(crate) mod file_check;

@@ -5,9 +5,7 @@
 pub(crate) mod body;
 mod content_check;
 mod copy;
-pub(crate) mod downloads;
 pub(crate) mod inline;
-pub(crate) mod offload;
 pub(crate) mod pieces;
 mod read_ahead;
 pub(crate) mod staging;

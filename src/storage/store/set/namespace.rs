@@ -17,6 +17,7 @@ use crate::encoding::buffers::InlineBudget;
 use crate::encoding::md5::Md5Pool;
 use crate::record::data_ids::DataIdGenerator;
 use crate::set::backlog::Backlog;
+use crate::set::downloads::Downloads;
 use crate::set::extra_parity::ExtraParity;
 use crate::set::file_check::FullFileCheck;
 use crate::set::gate::Drives;
@@ -34,7 +35,6 @@ use crate::set::slow_heals::SlowHeals;
 use crate::set::under_replicated::UnderReplicated;
 use crate::set::unhealed::UnhealedKeys;
 use crate::set::{BufferBudget, CommitSender, ErasureSet};
-use crate::shards::downloads::Downloads;
 
 /// The read-ahead memory per partition for repairs, and again for verification. It must cover two
 /// windows on each of 16 drives.

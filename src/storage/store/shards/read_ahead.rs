@@ -22,8 +22,8 @@ use quorum::DriveMask;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use types::DataId;
 
+use crate::idle_cores::MAX_JOBS;
 use crate::set::{BufferBudget, ErasureSet};
-use crate::shards::offload::MAX_JOBS;
 use crate::shards::{ExtentReader, ShardReaders};
 
 /// The size of a window in bytes, and the unit of a [`BufferBudget`]. A repair rounds it up to whole

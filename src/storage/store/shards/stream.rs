@@ -15,9 +15,9 @@ use crate::error::Error;
 use crate::record::location::KeyLocation;
 use crate::record::metadata::{Extent, ObjectMetadata};
 use crate::set::ErasureSet;
+use crate::set::downloads::{ActiveRead, Downloads};
 use crate::set::position::Position;
 use crate::shards::content_check::ContentCheck;
-use crate::shards::downloads::{ActiveRead, Downloads};
 use crate::shards::read_ahead::{MIN_WINDOW_LEN, PlannedExtent, ReadAhead};
 use crate::shards::{ExtentReader, ShardReaders, Verification, inline, map_unproven_loss};
 

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use drive::BufferPool;
 use tokio::sync::Semaphore;
 
-use crate::shards::offload::IdleCores;
+use crate::idle_cores::IdleCores;
 
 /// How many stripes are read concurrently for one body, including the one that the client is
 /// waiting for.
@@ -24,7 +24,7 @@ pub struct Downloads {
     /// The buffers for decrypted data.
     pub plaintext_buffers: BufferPool,
     /// One permit per byte of read-ahead.
-    pub(super) window_memory: Arc<Semaphore>,
+    pub(crate) window_memory: Arc<Semaphore>,
     /// The number of bodies that are being streamed.
     active: AtomicU64,
     max_concurrent_bodies: u64,
@@ -46,16 +46,16 @@ impl Downloads {
 }
 
 /// Counts a response body as active until it is dropped.
-pub(super) struct ActiveRead(Arc<Downloads>);
+pub(crate) struct ActiveRead(Arc<Downloads>);
 
 impl ActiveRead {
-    pub(super) fn start(downloads: &Arc<Downloads>) -> Self {
+    pub(crate) fn start(downloads: &Arc<Downloads>) -> Self {
         downloads.active.fetch_add(1, Ordering::Relaxed);
         Self(Arc::clone(downloads))
     }
 
     /// Returns how many stripes to read concurrently.
-    pub(super) fn concurrency(&self) -> usize {
+    pub(crate) fn concurrency(&self) -> usize {
         if self.0.active.load(Ordering::Relaxed) <= self.0.max_concurrent_bodies {
             CONCURRENT_STRIPES
         } else {

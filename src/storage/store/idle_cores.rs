@@ -12,7 +12,7 @@ use tracing::Instrument;
 
 /// The most jobs of one stream that are running or waiting for their consumer. That many keep up
 /// with the one core that writes to the client.
-pub(super) const MAX_JOBS: usize = 4;
+pub(crate) const MAX_JOBS: usize = 4;
 /// The same for the offloaded jobs of all streams. Each holds up to one block.
 const MAX_OFFLOADED_JOBS: usize = 64;
 /// Bodies below this many bytes gain too little for the cost of waking threads.
