@@ -2,6 +2,7 @@
 
 mod atomic_file;
 mod backoff;
+mod io_owner;
 mod log_limit;
 mod rate_limit;
 mod s2;
@@ -10,6 +11,7 @@ mod ticks;
 
 pub use atomic_file::{AtomicFile, sync_parent, write_atomic};
 pub use backoff::Backoff;
+pub use io_owner::IoOwner;
 pub use log_limit::LogLimiter;
 pub use rate_limit::{RateLimiter, TokenBucket};
 pub use s2::{S2_MAGIC, S2Reader, decode_s2_chunk, s2_chunk_len};

@@ -33,8 +33,10 @@ const UNSAFE_FILES: [&str; 6] = [
     "src/server/server-admin/update/process/sys.rs",
     "src/services/maintenance/tests/sim/entropy.rs",
 ];
-/// The files that may use thread-local state: for the panic hook, for the allocator, and for tests.
-const THREAD_LOCAL_FILES: [&str; 5] = [
+/// The files that may use thread-local state: for the owner of drive time, the panic hook, the
+/// allocator, and tests.
+const THREAD_LOCAL_FILES: [&str; 6] = [
+    "src/common/support/io_owner.rs",
     "src/server/server-host/panics.rs",
     "src/services/kms/zeroizing.rs",
     "src/storage/quorum/mutants.rs",
