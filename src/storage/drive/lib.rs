@@ -66,9 +66,9 @@ pub use engine::{
 };
 pub use failpoint::Failpoints;
 pub use files::{
-    BootstrapFile, BufferPool, DriveFormat, FormatError, MetadataDir, MetadataLink, MetadataState,
-    PathState, format, inspect, inspect_metadata, inspect_unused, is_litter, is_mount,
-    measure_speed, precreated_buckets, unformat,
+    BACKGROUND_WAIT_MAX, BootstrapFile, BufferPool, DriveFormat, FormatError, IoTime, MetadataDir,
+    MetadataLink, MetadataState, PathState, format, inspect, inspect_metadata, inspect_unused,
+    is_litter, is_mount, measure_speed, precreated_buckets, unformat,
 };
 pub use format_level::{FormatLevel, TooNew, TooOld};
 pub use heal_watermarks::HealWatermarks;

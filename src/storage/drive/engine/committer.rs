@@ -265,13 +265,17 @@ impl Committer {
     /// Commits until the queue is closed, or a write fails.
     pub(super) fn run(mut self) {
         let mut jobs = Vec::new();
+        let mut users = Vec::new();
+        let scheduler = Arc::clone(&self.shared.scheduler);
         while let Some(bytes) = self
             .shared
             .queue
             .take_batch(&mut jobs, self.log.active().len)
         {
             let should_yield = jobs.len() >= YIELD_MIN_JOBS && bytes < YIELD_MAX_BYTES;
-            let write_error = self.commit_batch(&mut jobs, bytes).err();
+            self.shared.queue.take_users(&mut users);
+            let written = scheduler.charge_batch(&users, || self.commit_batch(&mut jobs, bytes));
+            let write_error = written.err();
             let health = &self.shared.health;
             let health_error = || health.check_write().err().filter(|_| !health.is_hung());
             let fatal = write_error

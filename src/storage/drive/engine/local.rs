@@ -11,6 +11,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use support::IoOwner;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 use types::{DataId, Epoch, SequenceNumber, SlotMask};
@@ -34,7 +35,7 @@ use crate::api::{
     RecordsRequest, Scan, ScanPage, ShardRead, ShardReader, ShardStager, StageRequest, Status,
     VersionSelector, WatermarkUpdate,
 };
-use crate::files::{StagingQueue, Workers};
+use crate::files::{Lane, Scheduler, StagingQueue, Workers};
 use crate::format_level::FormatLevel;
 use crate::heal_watermarks::HealWatermarks;
 use crate::queue_entry::{QueueEntry, QueuePage, QueueRead, QueueScan, QueueWrite};
@@ -42,6 +43,9 @@ use crate::usage::DriveUsage;
 
 /// How often a waiting request checks whether the drive is hung.
 const HANG_CHECK_INTERVAL: Duration = Duration::from_millis(250);
+/// The drive is only busy, not hung, while no running read is older than its timeout divided by
+/// this.
+const STUCK_READ_DIVISOR: u32 = 5;
 /// How long closing waits for the prune backlog.
 const CLOSE_PRUNE_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -106,14 +110,15 @@ impl LocalDrive {
             identity: expected.clone(),
             stages: StagingQueue::new(
                 Arc::clone(&shared.shards),
+                &shared.scheduler,
                 limits.write_timeout,
                 limits.upload_pool.clone(),
                 limits.queued_frame_bytes,
             ),
+            read_pool: ReadPool::new(&shared.scheduler, &limits),
             shared,
             checkpointer,
             damage: opened.damage,
-            read_pool: ReadPool::new(&limits),
             limits,
             threads: Mutex::default(),
         };
@@ -450,7 +455,10 @@ impl LocalDrive {
         let tables = std::iter::once(&tree.active).chain(&tree.frozen);
         let in_tables: usize = tables.map(|table| table.read().len()).sum();
         let in_runs: u64 = tree.runs.iter().map(|run| run.meta().entries).sum();
+        let [foreground_time, background_time] = self.shared.scheduler.times();
         Stats {
+            foreground_time,
+            background_time,
             batches: Counters::read(&counters.batches),
             commits: Counters::read(&counters.commits),
             log_bytes_written: Counters::read(&counters.log_bytes_written),
@@ -561,13 +569,13 @@ impl LocalDrive {
         if job.bytes() > MAX_ENTRY_LEN {
             return Box::pin(ready(Err(Error::Io(std::io::ErrorKind::InvalidInput))));
         }
-        self.shared.queue.push(job);
+        self.shared.queue.push_for(IoOwner::current(), job);
         let shared = Arc::clone(&self.shared);
         let limit = self.limits.write_timeout;
         let stall_timeout = self.limits.stall_timeout;
         let start = Instant::now();
         Box::pin(async move {
-            let result = await_reply(&shared, limit, stall_timeout, reply_rx).await;
+            let result = await_reply(&shared, limit, stall_timeout, || false, reply_rx).await;
             shared.counters.write_latency.record(start, Instant::now());
             result
         })
@@ -587,7 +595,10 @@ impl LocalDrive {
     fn reader(&self) -> ReadHandle {
         ReadHandle {
             shared: Arc::clone(&self.shared),
-            read_pool: self.read_pool.clone(),
+            read_pool: ReadPool {
+                owner: IoOwner::current(),
+                ..self.read_pool.clone()
+            },
         }
     }
 }
@@ -618,11 +629,12 @@ fn spawn(
 /// Waits at most `limit` for a reply.
 ///
 /// The drive is marked hung if it writes no batch for `stall_timeout`. All waiting requests time
-/// out once it is hung.
+/// out once it is hung. A timeout does not count toward that if the drive `is_only_busy`.
 async fn await_reply<T>(
     shared: &EngineState,
     limit: Duration,
     stall_timeout: Duration,
+    is_only_busy: impl FnOnce() -> bool,
     mut reply_rx: oneshot::Receiver<Result<T, Error>>,
 ) -> Result<T, Error> {
     let position = shared.position.load(Ordering::Relaxed);
@@ -643,7 +655,7 @@ async fn await_reply<T>(
             waited >= stall_timeout && shared.position.load(Ordering::Relaxed) == position;
         if stalled || waited >= limit || shared.health.is_hung() {
             Counters::add(&shared.counters.timeouts, 1);
-            if shared.health.record_timeout(stalled) {
+            if !is_only_busy() && shared.health.record_timeout(stalled) {
                 shared.tasks.update(|tasks| tasks.hung = true);
             }
             return Err(Error::Timeout);
@@ -658,12 +670,16 @@ pub(super) struct ReadPool {
     queued: Arc<AtomicUsize>,
     timeout: Duration,
     max_queued: usize,
+    /// The owner that reads through this handle are charged to.
+    owner: IoOwner,
 }
 
 impl ReadPool {
-    fn new(limits: &Limits) -> Self {
+    fn new(scheduler: &Arc<Scheduler>, limits: &Limits) -> Self {
+        let workers = Workers::new("drive-read", scheduler, Lane::Read, limits.read_threads);
         Self {
-            workers: Arc::new(Workers::new("drive-read", limits.read_threads)),
+            workers: Arc::new(workers),
+            owner: IoOwner::NODE,
             queued: Arc::default(),
             timeout: limits.read_timeout,
             max_queued: limits.max_queued_reads,
@@ -690,17 +706,21 @@ impl ReadHandle {
         let (reply_tx, reply_rx) = oneshot::channel();
         let shared = Arc::clone(&self.shared);
         let queued = Arc::clone(&read_pool.queued);
-        let start = Instant::now();
-        let submitted = read_pool.workers.submit(Box::new(move |_| {
-            queued.fetch_sub(1, Ordering::Relaxed);
-            if !reply_tx.is_closed() {
-                let result = read(&shared);
-                shared.counters.read_latency.record(start, Instant::now());
-                drop(shared);
-                // The caller may have stopped waiting.
-                let _ = reply_tx.send(result);
-            }
-        }));
+        let (workers, owner) = (&read_pool.workers, read_pool.owner);
+        let submitted = workers.submit_for(
+            owner,
+            Box::new(move |_| {
+                queued.fetch_sub(1, Ordering::Relaxed);
+                if !reply_tx.is_closed() {
+                    let start = Instant::now();
+                    let result = read(&shared);
+                    shared.counters.read_latency.record(start, Instant::now());
+                    drop(shared);
+                    // The caller may have stopped waiting.
+                    let _ = reply_tx.send(result);
+                }
+            }),
+        );
         if let Err(error) = submitted {
             read_pool.queued.fetch_sub(1, Ordering::Relaxed);
             return Box::pin(ready(Err(error)));
@@ -708,7 +728,9 @@ impl ReadHandle {
         // Reads do not advance the log, so stall detection does not apply.
         let stall_timeout = Duration::MAX;
         Box::pin(async move {
-            await_reply(&self.shared, read_pool.timeout, stall_timeout, reply_rx).await
+            let limit = read_pool.timeout;
+            let is_only_busy = || read_pool.workers.busy_for() < limit / STUCK_READ_DIVISOR;
+            await_reply(&self.shared, limit, stall_timeout, is_only_busy, reply_rx).await
         })
     }
 

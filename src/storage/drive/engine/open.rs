@@ -635,6 +635,7 @@ impl RecoveryState {
             watermarks: RwLock::new(self.watermarks.clone()),
             unsynced_watermarks: Mutex::default(),
             queue: super::queue::Queue::default(),
+            scheduler: Arc::default(),
             prune_backlog: Mutex::default(),
             health: Health::new(self.rebuild_state, !writable, options.limits.max_timeouts),
             tasks: BackgroundTasks::default(),

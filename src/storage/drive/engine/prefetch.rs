@@ -18,7 +18,7 @@ use super::shared::{EngineState, RawRecord, ReadExtent};
 use super::stats::Counters;
 use super::tree::Tree;
 use crate::api::{Error, Record};
-use crate::files::Workers;
+use crate::files::{Lane, Workers};
 use crate::index::{MergeIter, ReadMode};
 use crate::record_key::{KeySpace, RecordKey};
 
@@ -73,8 +73,14 @@ impl Prefetcher {
     pub(super) fn new(limits: &Limits) -> Self {
         let (running_tx, running_rx) = mpsc::channel();
         Self {
-            // The prune backlog can occupy one thread indefinitely.
-            workers: Workers::new("drive-prefetch", limits.read_threads + 1),
+            // The prune backlog can occupy one thread indefinitely. Commits wait for these
+            // threads, so they bypass the drive's scheduler.
+            workers: Workers::new(
+                "drive-prefetch",
+                &Arc::default(),
+                Lane::Read,
+                limits.read_threads + 1,
+            ),
             running_tx,
             running_rx,
         }

@@ -4,6 +4,7 @@ use std::collections::{HashMap, HashSet, VecDeque};
 use std::sync::Arc;
 
 use parking_lot::{Condvar, Mutex};
+use support::IoOwner;
 use tokio::sync::oneshot;
 use types::RecordKind;
 
@@ -26,6 +27,9 @@ const MAX_BATCH_JOBS: usize = 4096;
 const MAX_QUEUE_BYTES: usize = 256 << 20;
 /// Additional backlog that only metadata writes may use.
 const METADATA_RESERVE_BYTES: usize = 64 << 20;
+
+/// The most users that one batch is charged to.
+const MAX_BATCH_USERS: usize = 16;
 
 /// Upper bound on the size of a fence entry.
 const FENCE_ENTRY_BYTES: usize = 64;
@@ -203,6 +207,8 @@ struct QueueState {
     prefetched: Vec<Vec<u8>>,
     /// The object keys whose first job in `jobs` has been prefetched.
     resumed: HashSet<Vec<u8>>,
+    /// The users that have queued jobs since the last batch.
+    users: Vec<IoOwner>,
 }
 
 impl QueueState {
@@ -238,8 +244,16 @@ pub(super) enum Turn {
 }
 
 impl Queue {
-    /// Appends a job, or rejects it if the queue is closed or full.
+    /// Appends a job of the engine itself, or rejects it if the queue is closed or full.
     pub(super) fn push(&self, job: Job) {
+        self.push_for(IoOwner::BACKGROUND, job);
+    }
+
+    /// Like [`Self::push`], for a job of `owner`.
+    ///
+    /// Background work is not charged for its batches. They cannot be held back, so their debt
+    /// would stop its reads.
+    pub(super) fn push_for(&self, owner: IoOwner, job: Job) {
         let bytes = job.bytes();
         let is_urgent = matches!(job, Job::Meta(..));
         let limit = MAX_QUEUE_BYTES + if is_urgent { METADATA_RESERVE_BYTES } else { 0 };
@@ -254,6 +268,12 @@ impl Queue {
             return job.reject(error);
         }
         state.bytes += bytes;
+        if !owner.is_background()
+            && state.users.len() < MAX_BATCH_USERS
+            && !state.users.contains(&owner)
+        {
+            state.users.push(owner);
+        }
         if is_urgent {
             state.push_urgent((job, bytes));
         } else {
@@ -317,6 +337,12 @@ impl Queue {
         }
         state.bytes -= taken;
         Some(taken)
+    }
+
+    /// Replaces `users` with those that have queued jobs since the last call.
+    pub(super) fn take_users(&self, users: &mut Vec<IoOwner>) {
+        users.clear();
+        std::mem::swap(users, &mut self.state.lock().users);
     }
 
     /// Returns the number of queued jobs.

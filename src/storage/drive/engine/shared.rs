@@ -63,6 +63,8 @@ pub(super) struct EngineState {
     pub(super) unsynced_watermarks: Mutex<WatermarkUpdate>,
     /// The committer's job queue.
     pub(super) queue: Queue,
+    /// Divides the drive's time among the owners of its work.
+    pub(super) scheduler: Arc<crate::files::Scheduler>,
     /// Keys to prune whose records are not in memory.
     pub(super) prune_backlog: Mutex<super::prefetch::PruneBacklog>,
     /// The drive's health.

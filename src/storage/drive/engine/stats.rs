@@ -4,6 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use super::latency::LatencyWindow;
+use crate::files::IoTime;
 
 /// Usage from which a drive is reported as nearly full.
 pub const NEARLY_FULL_PERCENT: u64 = 90;
@@ -51,10 +52,14 @@ pub struct Stats {
     pub repairs: u64,
     /// Requests that timed out.
     pub timeouts: u64,
-    /// Mean duration of the last minute's uncached reads, including time in the queue.
+    /// Mean duration of the last minute's uncached reads, without time in the queue.
     pub read_latency: Duration,
     /// Mean duration of the last minute's log writes, including time in the queue and the sync.
     pub write_latency: Duration,
+    /// The time spent for users and for the node itself.
+    pub foreground_time: IoTime,
+    /// The time spent for background jobs, without their log writes.
+    pub background_time: IoTime,
     /// Size of the file system without its reserved blocks, as last measured in the background.
     pub disk_total: u64,
     /// Available bytes.

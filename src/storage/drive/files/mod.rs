@@ -7,6 +7,9 @@ mod bootstrap_file;
 mod buffer_pool;
 mod cache_fill;
 mod directories;
+mod fair_queue;
+#[cfg(test)]
+mod fair_queue_tests;
 mod file_info;
 mod format;
 mod fs_util;
@@ -42,6 +45,8 @@ mod workers;
 
 pub use bootstrap_file::BootstrapFile;
 pub use buffer_pool::BufferPool;
+pub(crate) use fair_queue::Lane;
+pub use fair_queue::{BACKGROUND_WAIT_MAX, IoTime};
 pub use format::{FormatError, format, unformat};
 pub use identity::DriveFormat;
 pub use inspect::{PathState, inspect, inspect_unused, precreated_buckets};
@@ -57,4 +62,4 @@ pub(crate) use staging_queue::StagingQueue;
 pub(crate) use temp_dir::TempDir;
 #[cfg(test)]
 pub(crate) use test_mount::TestMount;
-pub(crate) use workers::Workers;
+pub(crate) use workers::{Scheduler, Workers};

@@ -1,28 +1,32 @@
 //! The async interface for staging: a bounded queue in front of a drive's writer threads.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
+use support::IoOwner;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::timeout;
 
+use super::fair_queue::Lane;
 use super::gather::{Chunk, Gatherer};
 use super::shards::ShardFiles;
 use super::staging::StagingFile;
-use super::workers::{Submitter, ThreadBuffer, Workers};
+use super::workers::{Scheduler, Submitter, ThreadBuffer, Workers};
 use crate::api::{DriveFuture, Error, ShardStager, StageRequest, StagedShard};
 use crate::upload_pool::UploadPool;
 
 /// Number of threads that write shard files: enough to fill the disk's queue, and for syncs to
 /// share a journal commit.
 pub(super) const MAX_WRITER_THREADS: usize = 4;
-/// Maximum size of the queued frames of all files on a drive, in KiB.
+/// Maximum size of the queued frames of one owner on a drive, in KiB.
 const MAX_QUEUED_KIB: u32 = 8 << 10;
+/// The same for all owners together. It leaves room beside an owner with a backlog.
+const MAX_TOTAL_QUEUED_KIB: u32 = MAX_QUEUED_KIB / 2 * 3;
 /// How many chunks a job takes. Each may keep a buffer of the upload pool in use for as long as the
 /// drive hangs.
 const BATCH_CHUNKS: usize = 2;
@@ -34,28 +38,32 @@ pub(crate) struct StagingQueue {
     pool: UploadPool,
     borrowed_bytes: usize,
     budget: Arc<Semaphore>,
+    /// The budgets of the owners that are staging files.
+    owner_budgets: Mutex<BTreeMap<IoOwner, Weak<Semaphore>>>,
     deadline: Duration,
 }
 
 impl StagingQueue {
     /// Creates a queue that gathers frames in buffers from `pool`, and queues at most
-    /// `borrowed_bytes` of other frames.
+    /// `borrowed_bytes` of other frames for each owner.
     ///
     /// An operation that exceeds `deadline` fails with [`Error::Timeout`]. A hung thread keeps the
     /// frames that it is writing.
     pub(crate) fn new(
         files: Arc<ShardFiles>,
+        scheduler: &Arc<Scheduler>,
         deadline: Duration,
         pool: UploadPool,
         borrowed_bytes: usize,
     ) -> Self {
-        let budget = Arc::new(Semaphore::new(MAX_QUEUED_KIB as usize));
+        let budget = Arc::new(Semaphore::new(MAX_TOTAL_QUEUED_KIB as usize));
         Self {
             files,
-            workers: Workers::new("drive-stage", MAX_WRITER_THREADS),
+            workers: Workers::new("drive-stage", scheduler, Lane::Stage, MAX_WRITER_THREADS),
             pool,
             borrowed_bytes,
             budget,
+            owner_budgets: Mutex::default(),
             deadline,
         }
     }
@@ -77,10 +85,22 @@ impl StagingQueue {
             task,
             gatherer: Gatherer::new(self.pool.clone()),
             borrowed_bytes: self.borrowed_bytes,
-            budget: Arc::clone(&self.budget),
+            budgets: [self.owner_budget(), Arc::clone(&self.budget)],
             deadline: self.deadline,
             finished: false,
         }))
+    }
+
+    /// Returns the budget of the current owner.
+    fn owner_budget(&self) -> Arc<Semaphore> {
+        let (owner, mut budgets) = (IoOwner::current(), self.owner_budgets.lock());
+        if let Some(budget) = budgets.get(&owner).and_then(Weak::upgrade) {
+            return budget;
+        }
+        budgets.retain(|_, budget| budget.strong_count() > 0);
+        let budget = Arc::new(Semaphore::new(MAX_QUEUED_KIB as usize));
+        budgets.insert(owner, Arc::downgrade(&budget));
+        budget
     }
 
     #[cfg(test)]
@@ -117,7 +137,7 @@ struct QueuedFrames {
     frames: Bytes,
     // Released when the frames are written or dropped. The final gathered chunk has no permit,
     // because the upload pool bounds it.
-    _permit: Option<OwnedSemaphorePermit>,
+    _permit: Option<[OwnedSemaphorePermit; 2]>,
 }
 
 /// What to do with the file after the queued frames.
@@ -270,7 +290,8 @@ struct LocalShardStager {
     task: Arc<StagingTask>,
     gatherer: Gatherer,
     borrowed_bytes: usize,
-    budget: Arc<Semaphore>,
+    /// The owner's budget, then the drive's.
+    budgets: [Arc<Semaphore>; 2],
     deadline: Duration,
     finished: bool,
 }
@@ -285,13 +306,15 @@ impl LocalShardStager {
         };
         let kib = (frames.len() * MAX_QUEUED_KIB as usize).div_ceil(bytes_when_full);
         let kib = u32::try_from(kib).unwrap_or(u32::MAX);
-        let permit = Arc::clone(&self.budget).acquire_many_owned(kib.min(MAX_QUEUED_KIB));
+        let [own, total] =
+            (self.budgets.clone()).map(|budget| budget.acquire_many_owned(kib.min(MAX_QUEUED_KIB)));
+        let permit = async { [own.await, total.await] };
         let permit = timeout(self.deadline, permit)
             .await
             .map_err(|_| Error::Timeout)?;
         let queued = QueuedFrames {
             frames,
-            _permit: Some(permit.expect("the semaphore is never closed")),
+            _permit: Some(permit.map(|permit| permit.expect("the semaphore is never closed"))),
         };
         self.task
             .update(|progress| progress.queued.push_back(queued))

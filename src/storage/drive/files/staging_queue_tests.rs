@@ -4,6 +4,7 @@ use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use support::IoOwner;
 use types::{BucketId, DataId, ObjectKey};
 
 use super::identity::tests::{format_at, sample};
@@ -44,7 +45,13 @@ impl Fixture {
         format_at(dir.path()).unwrap();
         let root = DriveRoot::open(dir.path(), &sample().identity).unwrap();
         let files = Arc::new(ShardFiles::open(&root, &keys(1, 2)).unwrap());
-        let stages = StagingQueue::new(Arc::clone(&files), deadline, pool, borrowed_bytes);
+        let stages = StagingQueue::new(
+            Arc::clone(&files),
+            &Arc::default(),
+            deadline,
+            pool,
+            borrowed_bytes,
+        );
         Self {
             dir,
             files,
@@ -218,6 +225,22 @@ async fn frames_outside_the_pool_have_a_lower_limit() {
         accepted += 1;
     }
     assert_eq!(accepted, 4);
+}
+
+#[tokio::test]
+async fn backlog_of_one_owner_leaves_room_for_others() {
+    let (pool, _held) = exhausted_pool();
+    let fixture = Fixture::with_limits(SHORT_TIMEOUT, pool, 8 << 20);
+    let begin = |number| IoOwner::from_u64(u64::from(number)).sync_scope(|| fixture.begin(number));
+    let mut stages = [1, 2, 3].map(begin);
+    let _hung = fixture.block_workers();
+    let mut accepted = [0; 3];
+    for (stage, accepted) in stages.iter_mut().zip(&mut accepted) {
+        while stage.append(content(1, 1 << 20)).await.is_ok() {
+            *accepted += 1;
+        }
+    }
+    assert_eq!(accepted, [8, 4, 0]);
 }
 
 #[tokio::test]
