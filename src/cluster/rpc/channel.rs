@@ -317,6 +317,7 @@ impl tower::Service<Request<Body>> for Connection {
 
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         protocol::add_version_headers(request.headers_mut());
+        protocol::add_io_owner(request.headers_mut());
         let response = self.0.try_send_request(request);
         Box::pin(async move {
             response.await.map_err(|mut failure| {

@@ -11,6 +11,8 @@ use drive::{
     QueueRead, QueueScan, QueueWrite, RecordKey, RecordsRequest, Scan, ScanPage, ShardReader,
     ShardStager, StageRequest, Status, VersionSelector, WatermarkUpdate, run_conformance_suite,
 };
+use parking_lot::Mutex;
+use support::IoOwner;
 use tokio::time::{sleep, timeout};
 use types::{BucketId, DataId, DeploymentId, DriveId, Epoch, ObjectKey, Slot};
 
@@ -46,8 +48,10 @@ fn records_request() -> RecordsRequest {
 /// A remote drive whose metadata KV calls, which RPC does not offer, go directly to the backing
 /// drive.
 struct RemoteTestDrive {
-    remote: Arc<RemoteDrive>,
+    remote: Arc<dyn Drive>,
     memory_drive: MemoryDrive,
+    /// The owners of the lookups, scans, shard writes and pins so far.
+    owners: Mutex<Vec<IoOwner>>,
 }
 
 impl Drive for RemoteTestDrive {
@@ -61,9 +65,11 @@ impl Drive for RemoteTestDrive {
         self.remote.commit(commit)
     }
     fn read_records(&self, request: RecordsRequest) -> DriveFuture<DriveRecords> {
+        self.owners.lock().push(IoOwner::current());
         self.remote.read_records(request)
     }
     fn scan(&self, scan: Scan) -> DriveFuture<ScanPage> {
+        self.owners.lock().push(IoOwner::current());
         self.remote.scan(scan)
     }
     fn scan_above(&self, scan: Scan, marks: Arc<HealWatermarks>) -> DriveFuture<ScanPage> {
@@ -88,12 +94,14 @@ impl Drive for RemoteTestDrive {
         self.remote.read_queue(read)
     }
     fn stage(&self, request: StageRequest) -> DriveFuture<Box<dyn ShardStager>> {
+        self.owners.lock().push(IoOwner::current());
         self.remote.stage(request)
     }
     fn unstage(&self, data: DataId) -> DriveFuture<()> {
         self.remote.unstage(data)
     }
     fn read_shards(&self, files: Arc<[DataId]>) -> Box<dyn ShardReader> {
+        self.owners.lock().push(IoOwner::current());
         self.remote.read_shards(files)
     }
     fn meta_write(&self, writes: Vec<MetaWrite>) -> DriveFuture<()> {
@@ -122,6 +130,7 @@ impl RemoteDriveFactory {
         Arc::new(RemoteTestDrive {
             remote,
             memory_drive,
+            owners: Mutex::default(),
         })
     }
 }
@@ -168,6 +177,42 @@ async fn check_conformance() {
         memory_drives,
     })
     .await;
+}
+
+#[tokio::test]
+async fn requests_reach_the_drive_with_their_owner() {
+    let node = start_node(&SEED).await;
+    let memory_drive = MemoryDrive::new(identity(2), 0);
+    let served = Arc::new(RemoteTestDrive {
+        remote: Arc::new(memory_drive.clone()),
+        memory_drive,
+        owners: Mutex::default(),
+    });
+    node.server.attach_drive(0, served.clone());
+    let peers = connect_peers(&SEED, &node.address);
+    let drive = peers.drive(NODE_2, identity(0));
+    wait_for_status(&drive, |status| *status == Status::Online).await;
+    let user = IoOwner::of_account(0, "ann");
+    for owner in [IoOwner::BACKGROUND, user, IoOwner::NODE] {
+        let requests = async {
+            let data = DataId::from_bytes([1; 16]);
+            let _pin = drive.read_shards([data].into());
+            drive.read_records(records_request()).await.unwrap();
+            let scan = drive.scan(Scan {
+                start: Vec::new(),
+                prefix: Vec::new(),
+                delimiter: None,
+                selector: VersionSelector::All,
+                max_records: 1,
+                membership: Epoch::default(),
+            });
+            scan.await.unwrap();
+            let stager = drive.stage(StageRequest::new(data, records_request().record_key));
+            stager.await.unwrap().finish().await.unwrap();
+        };
+        owner.scope(requests).await;
+        assert_eq!(std::mem::take(&mut *served.owners.lock()), [owner; 4]);
+    }
 }
 
 #[tokio::test]

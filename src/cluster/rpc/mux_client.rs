@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use prost::Message;
 use proto::mux_request::Op;
 use proto::mux_response::Outcome;
+use support::IoOwner;
 use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tonic::Status;
@@ -124,7 +125,8 @@ impl MuxSession {
         let id = state.last_id;
         state.pending.extend(waiter.map(|waiter| (id, waiter)));
         let op = Some(op);
-        state.queue.push(proto::MuxRequest { id, op });
+        let io_owner = IoOwner::current().as_u64();
+        state.queue.push(proto::MuxRequest { id, op, io_owner });
         drop(state);
         self.send_waker.wake();
         Ok(id)
@@ -135,7 +137,10 @@ impl MuxSession {
         let mut state = self.state.lock();
         if !state.ended {
             let op = Some(Op::Unpin(pin_id));
-            state.queue.push(proto::MuxRequest { id: 0, op });
+            state.queue.push(proto::MuxRequest {
+                op,
+                ..Default::default()
+            });
         }
     }
 

@@ -16,6 +16,7 @@ use proto::forward::ForwardCall;
 use proto::mux_request::Op;
 use proto::mux_response::Outcome;
 use proto::{Convert, codec};
+use support::IoOwner;
 use tokio::time::{Sleep, sleep};
 use tonic::{Status as GrpcStatus, Streaming};
 use types::{DriveId, NodeId, RequestId};
@@ -162,9 +163,9 @@ impl ResponseStream {
     /// Starts a request. Pins take effect synchronously, because the next request may delete the
     /// files.
     fn start_request(&mut self, request: proto::MuxRequest) {
-        let id = request.id;
+        let (id, owner) = (request.id, IoOwner::from_u64(request.io_owner));
         match request.op {
-            Some(Op::Pin(pin)) => self.pins.pin(&self.session.server, id, pin),
+            Some(Op::Pin(pin)) => owner.sync_scope(|| self.pins.pin(&self.session.server, id, pin)),
             Some(Op::Unpin(pin_id)) => self.pins.unpin(pin_id),
             Some(Op::Read(read)) => {
                 let status = self.pins.read(id, read).err();
@@ -176,7 +177,7 @@ impl ResponseStream {
             }
             _ => {
                 let response = handle_request(self.session.clone(), request);
-                self.in_flight.push(Box::pin(response));
+                self.in_flight.push(Box::pin(owner.scope(response)));
             }
         }
     }

@@ -1,12 +1,14 @@
-//! Protocol version checks. Two nodes are compatible if their version ranges overlap.
+//! The headers of every request. Two nodes are compatible if their version ranges overlap.
 
 use std::ops::RangeInclusive;
 
 use http::{HeaderMap, HeaderValue};
+use support::IoOwner;
 use tonic::Status;
 
 const NEWEST_HEADER: &str = "x-sarsen-protocol";
 const OLDEST_HEADER: &str = "x-sarsen-protocol-oldest";
+const IO_OWNER_HEADER: &str = "x-sarsen-io-owner";
 /// The newest supported version.
 const NEWEST_VERSION: u32 = 11;
 /// The oldest supported version. A node of this version must understand every request that is sent
@@ -19,6 +21,20 @@ pub const PROTOCOL_VERSIONS: RangeInclusive<u32> = OLDEST_VERSION..=NEWEST_VERSI
 pub(crate) fn add_version_headers(headers: &mut HeaderMap) {
     headers.insert(NEWEST_HEADER, HeaderValue::from(NEWEST_VERSION));
     headers.insert(OLDEST_HEADER, HeaderValue::from(OLDEST_VERSION));
+}
+
+/// Names the current owner of drive time in a request.
+pub(crate) fn add_io_owner(headers: &mut HeaderMap) {
+    let owner = IoOwner::current();
+    if owner != IoOwner::NODE {
+        headers.insert(IO_OWNER_HEADER, owner.as_u64().into());
+    }
+}
+
+/// Returns the owner that a request names.
+pub(crate) fn io_owner(headers: &HeaderMap) -> IoOwner {
+    let value = || headers.get(IO_OWNER_HEADER)?.to_str().ok()?.parse().ok();
+    value().map_or(IoOwner::NODE, IoOwner::from_u64)
 }
 
 /// Rejects a request whose version range does not overlap this node's.

@@ -12,6 +12,7 @@ use proto::drive_server::{self, DriveServer};
 use proto::gossip_server::{Gossip, GossipServer};
 use proto::stage_request::Step;
 use proto::{Call, ServiceMessage, admin, raft};
+use support::IoOwner;
 use tonic::body::Body;
 use tonic::{Request, Response, Status as GrpcStatus, Streaming};
 use tower::Service;
@@ -52,7 +53,8 @@ impl NodeService {
         let span = request_id.map_or_else(Span::none, |request_id| handler.span(request_id));
         // Run the handler in its own task. A cancelled call resets the stream, which must not
         // interrupt an operation halfway.
-        let response = tokio::spawn(handler.handle_call(self.from, request).instrument(span)).await;
+        let call = handler.handle_call(self.from, request).instrument(span);
+        let response = tokio::spawn(IoOwner::current().scope(call)).await;
         let response = response.map_err(|error| GrpcStatus::internal(error.to_string()))?;
         response.map_err(CallError::into_status)
     }
@@ -65,6 +67,14 @@ impl NodeService {
         if let Err(status) = protocol::check(request.headers()) {
             return Ok(status.into_http());
         }
+        let owner = protocol::io_owner(request.headers());
+        owner.scope(self.route_by_path(request)).await
+    }
+
+    async fn route_by_path(
+        self,
+        request: http::Request<Incoming>,
+    ) -> Result<http::Response<Body>, Infallible> {
         match request.uri().path() {
             bulk::READ_PATH => Ok(bulk::streaming_response(
                 self.server.frame_streams.open(self.from),

@@ -7,6 +7,7 @@ use drive::{Error, ShardCopy, StageRequest, StagedShard};
 use futures_util::stream::{self, Stream};
 use proto::copy_response::Outcome;
 use proto::{CopyRequest, CopyResponse};
+use support::IoOwner;
 use tokio::time::timeout;
 use tonic::Status as GrpcStatus;
 use types::Geometry;
@@ -82,6 +83,7 @@ pub(crate) async fn serve(
         request.data,
         target.drive.stage(request),
     );
+    let copy = IoOwner::current().scope(copy);
     let outcome = Box::pin(async move {
         let _staging = staging;
         match (copy.await, target.check()) {

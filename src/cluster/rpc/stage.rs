@@ -11,6 +11,7 @@ use drive::{DriveFuture, Error, ShardStager, StageRequest, StagedShard};
 use futures_util::future::{Fuse, FusedFuture, FutureExt};
 use proto::codec;
 use proto::stage_request::Step;
+use support::IoOwner;
 use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
@@ -85,7 +86,7 @@ impl RemoteStage {
         let begin = Step::Begin(encode_begin(&drive, request)?);
         let connection = write_connection(&drive).await?;
         let (steps, requests) = mpsc::channel(QUEUE_LEN);
-        let task = tokio::spawn(async move {
+        let task = tokio::spawn(IoOwner::current().scope(async move {
             let staged = async {
                 let requests = ReceiverStream::new(requests);
                 let mut response =
@@ -98,7 +99,7 @@ impl RemoteStage {
                 Ok(None) => Err(MALFORMED_RESPONSE),
                 Err(status) => Err(drive.map_status(&status)),
             }
-        });
+        }));
         let mut stage = Self {
             steps,
             task: task.fuse(),

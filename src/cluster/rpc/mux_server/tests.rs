@@ -118,6 +118,7 @@ async fn corrupt_requests_do_not_panic() {
         let encoded = proto::MuxRequest {
             id: 1,
             op: Some(request),
+            io_owner: 0,
         }
         .encode_to_vec();
         for offset in 0..encoded.len() {
