@@ -6,6 +6,7 @@ use std::task::Poll;
 
 use futures_util::future::{self, Either, FutureExt};
 use futures_util::stream::{self, FuturesOrdered, Stream, StreamExt};
+use support::IoOwner;
 use tokio::runtime::Handle;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tracing::Instrument;
@@ -118,6 +119,7 @@ where
             output = job => Some(output),
         }
     };
+    let job = IoOwner::current().scope(job);
     let (runtime, job) = (Handle::current(), job.in_current_span());
     let thread = tokio::task::spawn_blocking(move || runtime.block_on(job));
     async move {

@@ -7,6 +7,7 @@ use std::time::Duration;
 use drive::RecordKey;
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
+use support::IoOwner;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout};
 use types::VersionId;
@@ -57,6 +58,7 @@ impl ErasureSet {
                     return Some(result);
                 }
                 let (result_tx, result_rx) = oneshot::channel();
+                let heal = IoOwner::current().scope(heal);
                 // The channel closes only during shutdown, and the caller may have given up.
                 let _ = self.background_commits.send(Box::pin(async move {
                     let _ = result_tx.send(heal.await);

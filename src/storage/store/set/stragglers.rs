@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use drive::Drive;
+use drive::{BACKGROUND_WAIT_MAX, Drive};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use quorum::DriveMask;
+use support::IoOwner;
 use tokio::time::{Instant, timeout};
 
 use crate::set::member::Member;
@@ -34,6 +35,8 @@ pub(crate) struct Slowness {
     started: Instant,
     /// When reads stop preferring other drives.
     slow_until: AtomicU64,
+    /// The same for background work only. A drive that delays it may just be serving users.
+    busy_until: AtomicU64,
     /// When new write sets include the drive again.
     excluded_until: AtomicU64,
 }
@@ -43,6 +46,7 @@ impl Slowness {
         Self {
             started: Instant::now(),
             slow_until: AtomicU64::new(0),
+            busy_until: AtomicU64::new(0),
             excluded_until: AtomicU64::new(0),
         }
     }
@@ -59,14 +63,18 @@ impl Slowness {
     /// Marks the drive as slow. Returns whether to log a warning.
     fn mark_slow(&self) -> bool {
         let now = self.now();
-        let before = self
-            .slow_until
-            .swap(now.saturating_add(millis(AVOID_PERIOD)), Ordering::Relaxed);
+        let until = now.saturating_add(millis(AVOID_PERIOD));
+        if IoOwner::current().is_background() {
+            self.busy_until.store(until, Ordering::Relaxed);
+            return false;
+        }
+        let before = self.slow_until.swap(until, Ordering::Relaxed);
         before == 0 || now >= before.saturating_add(millis(WARNING_RESET_PERIOD))
     }
 
     pub(crate) fn is_slow(&self) -> bool {
         self.is_before(&self.slow_until)
+            || self.is_before(&self.busy_until) && IoOwner::current().is_background()
     }
 
     pub(crate) fn is_excluded(&self) -> bool {
@@ -188,6 +196,10 @@ impl WaitBudget {
     }
 
     fn remaining(&self, slow: bool) -> Duration {
+        // A busy drive holds each step of background work back, and heal would only add to that.
+        if IoOwner::current().is_background() {
+            return 2 * BACKGROUND_WAIT_MAX;
+        }
         if slow {
             return KNOWN_SLOW_TIMEOUT;
         }
@@ -240,6 +252,24 @@ mod tests {
         let mut budget = WaitBudget::new();
         let done = write(&mut budget, &stragglers, [5, 5, 60_000, 10]).await;
         assert_eq!(done, (three, 510), "it is tried again");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn drive_that_delays_background_work_is_not_slow_for_clients() {
+        let stragglers = new_stragglers(4);
+        let background = async {
+            stragglers.mark_slow(DriveMask::from_iter([2]));
+            assert!(stragglers.is_slow(2));
+            let mut budget = WaitBudget::new();
+            for _ in 0..3 {
+                let done = write(&mut budget, &stragglers, [5, 5, 1_200, 10]).await;
+                assert_eq!(done, (DriveMask::all(4), 1_200));
+            }
+            let done = write(&mut budget, &stragglers, [5, 5, 60_000, 10]).await;
+            assert_eq!(done, (DriveMask::from_iter([0, 1, 3]), 2_010));
+        };
+        IoOwner::BACKGROUND.scope(background).await;
+        assert!(!stragglers.is_slow(2));
     }
 
     #[tokio::test(start_paused = true)]

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use drive::{DriveFuture, ShardCopy, StagedShard};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use support::IoOwner;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use types::DataId;
@@ -115,7 +116,7 @@ impl ErasureSet {
 
 /// Runs a copy in a task of its own, which ends when the result is dropped.
 fn in_task(copy: DriveFuture<StagedShard>) -> DriveFuture<StagedShard> {
-    let mut task = JoinSet::from_iter([copy]);
+    let mut task = JoinSet::from_iter([IoOwner::current().scope(copy)]);
     Box::pin(async move {
         let result = task.join_next().await.and_then(Result::ok);
         result.unwrap_or(Err(drive::Error::Timeout))
