@@ -16,6 +16,7 @@ use http::header::{CONNECTION, RETRY_AFTER};
 use http::request::Parts;
 use parking_lot::Mutex;
 use s3_types::{ErrorCode, S3Error};
+use support::IoOwner;
 use tokio::sync::{Notify, OwnedSemaphorePermit, oneshot};
 use tokio::time::{Instant, sleep};
 
@@ -160,6 +161,7 @@ impl Connection {
     /// Starts a request. It inherits nothing: a proxy sends many callers' requests on one
     /// connection.
     pub fn begin_request(&self) {
+        IoOwner::NODE.make_current();
         let mut state = self.state.lock();
         state.request = Request {
             is_active: true,
@@ -241,6 +243,7 @@ impl Connection {
     /// Charges the rest of the request to the account of its verified caller.
     pub async fn identify(&self, account: Account, limits: &RateLimits) -> Result<(), S3Error> {
         let class = account.class;
+        IoOwner::of_account(class as u8, &account.user).make_current();
         {
             let request = &mut self.state.lock().request;
             // One request to the console can make many API calls.
@@ -345,10 +348,10 @@ impl Connection {
     /// Keeps what the request holds charged until `work` ends, even if the client disconnects.
     pub fn keep_charged<F: Future>(&self, work: F) -> impl Future<Output = F::Output> + use<F> {
         let reservations = self.state.lock().reservations.clone();
-        async move {
+        IoOwner::current().scope(async move {
             let _reservations = reservations;
             work.await
-        }
+        })
     }
 
     /// Waits for an S3 request slot and holds it, unless the request already has one.

@@ -64,6 +64,33 @@ fn user(control: &Arc<AdmissionControl>) -> Arc<Connection> {
     connection
 }
 
+#[tokio::test]
+async fn drive_time_is_charged_to_the_account_of_the_current_request() {
+    use support::IoOwner;
+
+    let control = control(16, 16);
+    let connection = anonymous(&control);
+    let serve = async {
+        let mut owners = Vec::new();
+        for user in ["ann", "bob", "ann"] {
+            connection.begin_request();
+            assert_eq!(IoOwner::current(), IoOwner::NODE);
+            let account = Account {
+                class: CallerClass::User,
+                user: user.into(),
+            };
+            let limits = RateLimits::default();
+            connection.identify(account, &limits).await.unwrap();
+            let detached = tokio::spawn(connection.keep_charged(async { IoOwner::current() }));
+            assert_eq!(detached.await.unwrap(), IoOwner::current());
+            owners.push(IoOwner::current());
+        }
+        owners
+    };
+    let owners = connection.run(pin!(serve)).await.unwrap();
+    assert!(owners[0] == owners[2] && owners[0] != owners[1]);
+}
+
 fn default_limits(requests: u64, bandwidth: u64) -> RateLimits {
     let limit = RateLimit {
         requests: NonZeroU64::new(requests),

@@ -5,7 +5,7 @@
 //! runs only during a *turn*, and each account has turns for half of the worker threads. A turn
 //! ends when the task waits, so slow clients and drives use none.
 //!
-//! Drives and peers serve requests in the order of arrival. Under contention, each account therefore
+//! Logs and peers serve requests in the order of arrival. Under contention, each account therefore
 //! also has a *window* of requests that have started recently and have no response yet.
 
 use std::sync::Arc;

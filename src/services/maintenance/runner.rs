@@ -18,7 +18,7 @@ use std::time::Duration;
 
 use admin_types::jobs::{JobCounters, JobKind, KindStatus};
 use parking_lot::Mutex;
-use support::Backoff;
+use support::{Backoff, IoOwner};
 use tokio::time::{Instant, sleep, timeout};
 
 pub use self::progress::{Extent, Progress};
@@ -158,7 +158,8 @@ impl JobRunner {
         let _registration = Registration { group, progress };
         let mut backoff = Backoff::new(RETRY_DELAY_MIN, RETRY_DELAY_MAX);
         loop {
-            match self.take_turn(kind, lane, &mut job, progress).await {
+            let turn = self.take_turn(kind, lane, &mut job, progress);
+            match IoOwner::BACKGROUND.scope(turn).await {
                 Ok(Step::Exit) => return,
                 Ok(Step::Continue | Step::PassFinished) => backoff.reset(),
                 Err(error) => {

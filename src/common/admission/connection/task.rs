@@ -8,6 +8,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use s3_types::S3Error;
+use support::IoOwner;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 
 use super::Connection;
@@ -49,7 +50,13 @@ impl Connection {
 
     /// Runs the future that serves this connection. Returns `None` if the connection must close
     /// because the credential of its request was revoked.
-    pub async fn run<F: Future>(&self, mut serve: Pin<&mut F>) -> Option<F::Output> {
+    ///
+    /// Drives charge the future's work to the account of the current request.
+    pub async fn run<F: Future>(&self, serve: Pin<&mut F>) -> Option<F::Output> {
+        IoOwner::NODE.scope(self.run_in_turns(serve)).await
+    }
+
+    async fn run_in_turns<F: Future>(&self, mut serve: Pin<&mut F>) -> Option<F::Output> {
         let mut checks = interval_at(Instant::now() + CHECK_INTERVAL, CHECK_INTERVAL);
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {

@@ -240,7 +240,7 @@ pub fn run_full_counts(topology: Arc<Topology>) -> BoxFuture<'static, ()> {
         loop {
             let handles: Vec<_> = topology.local_handles().cloned().collect();
             for handle in &handles {
-                full_count(handle).await;
+                support::IoOwner::BACKGROUND.scope(full_count(handle)).await;
             }
             sleep(FULL_COUNT_POLL_INTERVAL).await;
         }

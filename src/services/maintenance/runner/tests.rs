@@ -46,6 +46,7 @@ impl Job for FakeJob {
     }
 
     async fn step(&mut self, progress: &Progress) -> Result<Step, JobError> {
+        assert!(IoOwner::current().is_background());
         sleep(self.step_time).await;
         if self.failures_left > 0 {
             self.failures_left -= 1;
