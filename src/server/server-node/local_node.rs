@@ -339,6 +339,8 @@ impl LocalNode {
                 full: handle.status() == Status::Full,
                 read_latency: stats.read_latency,
                 write_latency: stats.write_latency,
+                foreground_time: stats.foreground_time,
+                background_time: stats.background_time,
                 queued_writes: stats.queue_depth,
                 total_bytes: space(total),
                 free_bytes: space(free),

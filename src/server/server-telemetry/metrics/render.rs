@@ -706,17 +706,18 @@ const DRIVE_FAMILIES: [DriveFamily; 19] = [
 
 fn drives(page: &mut Page, snapshot: &MetricsSnapshot) {
     let is_v3 = page.is_v3();
-    let drive_sample = |drive: &DriveSnapshot, api: Option<&str>, value| {
-        let (set, index) = drive.position;
-        let position = [0, set, index.into()].map(|number| number.to_string());
-        let mut labels = vec![("drive", drive.path.as_str())];
-        labels.extend(api.map(|api| ("api", api)));
-        if is_v3 {
-            let names = ["pool_index", "set_index", "drive_index"].into_iter();
-            labels.extend(names.zip(position.iter().map(String::as_str)));
-        }
-        sample(&labels, value)
-    };
+    let drive_sample =
+        |drive: &DriveSnapshot, label: Option<(&'static str, &'static str)>, value| {
+            let (set, index) = drive.position;
+            let position = [0, set, index.into()].map(|number| number.to_string());
+            let mut labels = vec![("drive", drive.path.as_str())];
+            labels.extend(label);
+            if is_v3 {
+                let names = ["pool_index", "set_index", "drive_index"].into_iter();
+                labels.extend(names.zip(position.iter().map(String::as_str)));
+            }
+            sample(&labels, value)
+        };
     for (name, kind, help, value) in DRIVE_FAMILIES {
         let to_sample = |drive| drive_sample(drive, None, value(drive) as f64);
         page.family(name, kind, help, snapshot.drives.iter().map(to_sample));
@@ -726,10 +727,32 @@ fn drives(page: &mut Page, snapshot: &MetricsSnapshot) {
             ("storage.Read", drive.read_latency),
             ("storage.Write", drive.write_latency),
         ]
-        .map(|(api, latency)| drive_sample(drive, Some(api), latency.as_micros() as f64))
+        .map(|(api, latency)| drive_sample(drive, Some(("api", api)), latency.as_micros() as f64))
     });
     let help = "Mean latency in the last minute, in microseconds.";
     page.family("minio_node_drive_latency_us", GAUGE, help, latencies);
+    let mut by_class = |name, help, value: fn(drive::IoTime) -> std::time::Duration| {
+        let samples = snapshot.drives.iter().flat_map(|drive| {
+            [
+                ("foreground", drive.foreground_time),
+                ("background", drive.background_time),
+            ]
+            .map(|(class, time)| {
+                drive_sample(drive, Some(("class", class)), value(time).as_secs_f64())
+            })
+        });
+        page.family(name, COUNTER, help, samples);
+    };
+    by_class(
+        "sarsen_node_drive_busy_seconds_total",
+        "Time in which a drive worked for a class.",
+        |time| time.busy,
+    );
+    by_class(
+        "sarsen_node_drive_wait_seconds_total",
+        "Time for which the reads and shard writes of a class waited in a drive's queues.",
+        |time| time.waiting,
+    );
     let online = snapshot.drives.iter().filter(|drive| drive.online).count();
     let mut gauge = |name, help, value: usize| page.gauge(name, help, value as u64);
     gauge(

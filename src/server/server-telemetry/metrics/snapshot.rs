@@ -170,6 +170,10 @@ pub struct DriveSnapshot {
     pub read_latency: Duration,
     /// Mean duration of the last minute's log writes.
     pub write_latency: Duration,
+    /// The time spent for users and for the node itself.
+    pub foreground_time: drive::IoTime,
+    /// The time spent for background jobs.
+    pub background_time: drive::IoTime,
     /// Writes that wait for the next log batch.
     pub queued_writes: u64,
 

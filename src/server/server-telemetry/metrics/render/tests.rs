@@ -32,6 +32,8 @@ fn drive(path: &str, online: bool) -> DriveSnapshot {
         full: false,
         read_latency: Duration::ZERO,
         write_latency: Duration::ZERO,
+        foreground_time: drive::IoTime::default(),
+        background_time: drive::IoTime::default(),
         queued_writes: 0,
         total_bytes: 100,
         free_bytes: 40,
