@@ -8,6 +8,7 @@
 
 pub mod allocator;
 pub mod certs;
+pub mod cpu;
 pub mod disks;
 pub mod fs_check;
 pub mod metrics;

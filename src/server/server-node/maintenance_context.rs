@@ -1,4 +1,4 @@
-//! Supplies background maintenance with the cluster's clocks, client activity and job controls.
+//! Supplies background maintenance with the cluster's clocks, load and job controls.
 
 use std::sync::Arc;
 
@@ -6,6 +6,8 @@ use admin_types::jobs::JobControls;
 use cluster_state::ClusterState;
 use maintenance::ClusterEnvironment;
 use membership::Member;
+use parking_lot::Mutex;
+use server_host::cpu::CpuSample;
 use server_http::client_load::ClientLoad;
 use types::Timestamp;
 
@@ -17,6 +19,7 @@ pub struct ClusterConditions {
     admin_client: Option<NodeAdminClient>,
     cluster_state: Arc<ClusterState>,
     load: Arc<ClientLoad>,
+    last_cpu_sample: Mutex<CpuSample>,
 }
 
 impl ClusterConditions {
@@ -27,6 +30,7 @@ impl ClusterConditions {
             admin_client: cluster_handle.map(NodeAdminClient::new),
             cluster_state: Arc::clone(&started.cluster_state),
             load: Arc::clone(load),
+            last_cpu_sample: Mutex::new(CpuSample::now()),
         })
     }
 
@@ -56,5 +60,11 @@ impl ClusterEnvironment for ClusterConditions {
 
     fn has_active_clients(&self) -> bool {
         !self.load.is_idle() || self.live_peers().any(|member| !member.status.idle)
+    }
+
+    fn measure_cpu_percent(&self) -> Option<u32> {
+        let sample = CpuSample::now();
+        let earlier = std::mem::replace(&mut *self.last_cpu_sample.lock(), sample);
+        Some(sample.busy_percent_since(&earlier))
     }
 }

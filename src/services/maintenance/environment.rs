@@ -23,6 +23,11 @@ pub trait ClusterEnvironment: Send + Sync {
     /// share the drives.
     fn has_active_clients(&self) -> bool;
 
+    /// Returns how busy the node's CPU has been since the last call, if that is known.
+    fn measure_cpu_percent(&self) -> Option<u32> {
+        None
+    }
+
     /// Returns the operators' settings for background jobs.
     fn job_controls(&self) -> JobControls {
         JobControls::default()

@@ -28,6 +28,7 @@ pub fn run_relocation(
     Box::pin(async move {
         let poll_interval = runner.config.current().poll_interval;
         let job = RelocationJob {
+            runner: &runner,
             cluster_state: &cluster_state,
             store: &store,
             poll_interval,
@@ -41,6 +42,7 @@ pub fn run_relocation(
 }
 
 struct RelocationJob<'a> {
+    runner: &'a JobRunner,
     cluster_state: &'a ClusterState,
     store: &'a Store,
     poll_interval: Duration,
@@ -95,6 +97,7 @@ impl Job for RelocationJob<'_> {
             return Ok(Step::PassFinished);
         };
         let before = pass.stats().clone();
+        pass.set_concurrency(self.runner.move_concurrency());
         let has_more = pass.step().await;
         let stats = pass.stats();
         progress.advance(stats.visited - before.visited);

@@ -9,6 +9,7 @@
 
 mod budget;
 pub(crate) mod checkpoint;
+pub(crate) mod move_share;
 mod progress;
 #[cfg(test)]
 mod tests;
@@ -18,9 +19,11 @@ use std::time::Duration;
 
 use admin_types::jobs::{JobCounters, JobKind, KindStatus};
 use parking_lot::Mutex;
+use store::MOVE_CONCURRENCY_MAX;
 use support::{Backoff, IoOwner};
 use tokio::time::{Instant, sleep, timeout};
 
+use self::move_share::MoveShare;
 pub use self::progress::{Extent, Progress};
 use crate::config::MaintenanceConfigWatch;
 use crate::environment::ClusterEnvironment;
@@ -74,6 +77,7 @@ pub struct JobRunner {
     pub(crate) config: MaintenanceConfigWatch,
     pub(crate) environment: Arc<dyn ClusterEnvironment>,
     groups: [JobGroup; JobKind::ALL.len()],
+    move_share: Mutex<MoveShare>,
 }
 
 /// The jobs of one kind.
@@ -126,6 +130,7 @@ impl JobRunner {
             config,
             environment,
             groups: Default::default(),
+            move_share: Mutex::default(),
         })
     }
 
@@ -199,6 +204,10 @@ impl JobRunner {
             return Ok(Step::Continue);
         }
 
+        if kind == JobKind::Relocation && self.environment.has_active_clients() {
+            let cpu_percent = || self.environment.measure_cpu_percent();
+            self.move_share.lock().adjust(cpu_percent);
+        }
         let started = Instant::now();
         let result = job.step(progress).await;
         *lane.last_step.lock() = Some((Instant::now(), started.elapsed()));
@@ -234,6 +243,17 @@ impl JobRunner {
         }
     }
 
+    /// Returns how many keys the current step of a move may have in flight. A speed that an
+    /// operator has set replaces that limit.
+    pub(crate) fn move_concurrency(&self) -> u32 {
+        let speeds = self.environment.job_controls().speeds;
+        if self.environment.has_active_clients() && !speeds.contains_key(&JobKind::Relocation) {
+            self.move_share.lock().keys()
+        } else {
+            MOVE_CONCURRENCY_MAX
+        }
+    }
+
     fn is_paused(&self, kind: JobKind) -> bool {
         self.environment.job_controls().paused.contains(&kind)
     }
@@ -242,6 +262,7 @@ impl JobRunner {
         let budget = budget::Budget {
             controls: self.environment.job_controls(),
             scrub_percent: self.config.current().scrub_duty_percent,
+            move_percent: self.move_share.lock().percent(),
             has_clients: self.environment.has_active_clients(),
         };
         budget.speed_percent(kind, |other| {

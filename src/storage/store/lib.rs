@@ -152,4 +152,4 @@ pub use store::reencoder::{ParityCandidate, ParityPage, Reencoder};
 pub use store::relocator::{RelocationObstacles, RelocationPass, RelocationPassStats, Relocator};
 pub use store::{Store, StoreConfig};
 pub use transfer::purge::Purge;
-pub use transfer::{Route, Transfer, TransferKind};
+pub use transfer::{MOVE_CONCURRENCY_MAX, Route, Transfer, TransferKind};

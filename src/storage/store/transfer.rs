@@ -35,11 +35,16 @@ use crate::transfer::key::KeyCopy;
 /// A step starts no further key after this many, or after this time.
 const STEP_KEYS_MAX: usize = 4096;
 const STEP_TIME: Duration = Duration::from_millis(500);
-/// The keys that are copied concurrently, so that they share group commits.
-const CONCURRENCY: u32 = 32;
-/// A key takes the place of another for each of this many bytes of its largest shard, up to half
-/// of [`CONCURRENCY`]. This bounds both memory and seeks.
+/// The most small keys that a move has in flight, so that they share group commits.
+pub const MOVE_CONCURRENCY_MAX: u32 = 32;
+/// A key takes the place of another for each of this many bytes that are moved with it.
 const BYTES_PER_WEIGHT: u64 = 256 << 10;
+
+/// Returns for how many small keys one with `bytes` counts. This bounds both memory and seeks.
+pub(crate) fn key_weight(bytes: u64, max: u32) -> u32 {
+    let weight = u32::try_from(bytes / BYTES_PER_WEIGHT).unwrap_or(u32::MAX);
+    weight.clamp(1, max)
+}
 
 /// What a transfer does to its targets.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -106,6 +111,7 @@ pub struct Transfer {
     /// The highest sequence of each slot and epoch that the source has marked as committed.
     marks: BTreeMap<(Slot, Epoch), u64>,
     keys: u64,
+    concurrency: u32,
     last_error: Option<String>,
 }
 
@@ -135,6 +141,7 @@ impl Transfer {
             changes: BTreeMap::new(),
             marks: BTreeMap::new(),
             keys: 0,
+            concurrency: MOVE_CONCURRENCY_MAX,
             last_error: None,
         }
     }
@@ -147,6 +154,11 @@ impl Transfer {
     /// Returns the number of keys visited so far.
     pub fn keys(&self) -> u64 {
         self.keys
+    }
+
+    /// Limits the keys in flight of later steps. A large key counts as several.
+    pub fn set_concurrency(&mut self, keys: u32) {
+        self.concurrency = keys.clamp(1, MOVE_CONCURRENCY_MAX);
     }
 
     /// Returns and clears the reason why a slot was last dropped.
@@ -201,13 +213,14 @@ impl Transfer {
     pub fn step(&mut self) -> BoxFuture<'_, bool> {
         Box::pin(async move {
             let deadline = Instant::now() + STEP_TIME;
-            let weights = Semaphore::new(CONCURRENCY as usize);
+            let weights = Semaphore::new(self.concurrency as usize);
+            let weight_max = self.concurrency.min(MOVE_CONCURRENCY_MAX / 2);
             let mut running = FuturesUnordered::new();
             // A step does one kind of work, so that no key is copied twice at a time.
             let is_comparing = self.comparison.is_some();
             let mut allowance = STEP_KEYS_MAX;
             loop {
-                while running.len() < CONCURRENCY as usize
+                while running.len() < self.concurrency as usize
                     && allowance > 0
                     && Instant::now() < deadline
                     && self.has_work()
@@ -219,7 +232,7 @@ impl Transfer {
                     } else {
                         self.next_change()
                     };
-                    running.extend(work.map(|work| work.run(&weights)));
+                    running.extend(work.map(|work| work.run(&weights, weight_max)));
                 }
                 let Some((slot, result)) = running.next().await else {
                     break;
@@ -410,7 +423,11 @@ impl Comparison {
 
 impl KeyWork {
     /// Copies the key. Returns its slot, and the source's records that are marked as committed.
-    async fn run(self, weights: &Semaphore) -> (Slot, Result<Vec<SequenceNumber>, TransferError>) {
+    async fn run(
+        self,
+        weights: &Semaphore,
+        weight_max: u32,
+    ) -> (Slot, Result<Vec<SequenceNumber>, TransferError>) {
         let Self {
             copy,
             records,
@@ -430,9 +447,8 @@ impl KeyWork {
                 .values()
                 .map(|record| record.header.size / record.header.geometry.data() as u64)
                 .max();
-            let weight =
-                u32::try_from(shard_len.unwrap_or(0) / BYTES_PER_WEIGHT).unwrap_or(u32::MAX);
-            let _permit = weights.acquire_many(weight.clamp(1, CONCURRENCY / 2)).await;
+            let weight = key_weight(shard_len.unwrap_or(0), weight_max);
+            let _permit = weights.acquire_many(weight).await;
             copy.run(&source, &target, &rewritten).await?;
             Ok(source
                 .values()

@@ -7,12 +7,13 @@ use admin_types::jobs::JobKind;
 use cluster_state::State;
 use drive::Status;
 use layout::{LayoutChange, RowRef, Step};
-use store::{Mover, Purge, Route, Transfer, TransferKind};
+use store::{MOVE_CONCURRENCY_MAX, Mover, Purge, Route, Transfer, TransferKind};
 use support::Backoff;
 use tokio::time::{Instant, sleep};
 use types::{Epoch, Slot, SlotMask};
 
 use super::{Agent, awaits_purge};
+use crate::runner::move_share::KEYS_MIN;
 use crate::runner::{self, Job, JobError, Progress};
 
 /// The most slots that a drive copies with one pass over its index, and vacates at once.
@@ -130,12 +131,13 @@ impl Agent {
     }
 
     async fn mirror(&self, source: u16, transfer: &mut Transfer) -> Option<Epoch> {
-        for _ in 0..ROUNDS_MAX {
+        for round in 0..ROUNDS_MAX {
             self.start_round(Step::Copy, row_refs(transfer), transfer)
                 .await?;
             let started = Instant::now();
-            self.run_job(JobKind::Relocation, source, Work::Round(transfer))
-                .await;
+            // The rounds must catch up with the clients' writes.
+            let work = Work::Round(transfer, KEYS_MIN << round);
+            self.run_job(JobKind::Relocation, source, work).await;
             if started.elapsed() < SHORT_ROUND {
                 break;
             }
@@ -151,6 +153,7 @@ impl Agent {
         rows.retain(|at| ready.contains(at));
         let vacated = self.start_round(Step::Vacate, rows, transfer).await?;
         // Requests are waiting, so this round is neither throttled nor paused.
+        transfer.set_concurrency(MOVE_CONCURRENCY_MAX);
         while transfer.step().await {}
         self.save(vacated.as_u64()).await?;
         transfer.finish().await;
@@ -161,8 +164,8 @@ impl Agent {
     async fn merge(&self, source: u16, transfer: &mut Transfer) -> Option<Epoch> {
         self.start_round(Step::StartMerge(source), row_refs(transfer), transfer)
             .await?;
-        self.run_job(JobKind::Heal, source, Work::Round(transfer))
-            .await;
+        let work = Work::Round(transfer, MOVE_CONCURRENCY_MAX);
+        self.run_job(JobKind::Heal, source, work).await;
         self.propose_step(Step::FinishMerge, row_refs(transfer))
             .await
     }
@@ -315,7 +318,8 @@ fn row_refs(transfer: &Transfer) -> Vec<RowRef> {
 }
 
 enum Work<'a> {
-    Round(&'a mut Transfer),
+    /// A round, and the keys that it may have in flight even on a busy node.
+    Round(&'a mut Transfer, u32),
     Purge(&'a mut Purge),
 }
 
@@ -333,7 +337,8 @@ impl Job for DriveJob<'_> {
 
     async fn step(&mut self, progress: &Progress) -> Result<runner::Step, JobError> {
         let has_more = match &mut self.work {
-            Work::Round(transfer) => {
+            Work::Round(transfer, keys_min) => {
+                transfer.set_concurrency(self.agent.runner.move_concurrency().max(*keys_min));
                 let before = transfer.keys();
                 let has_more = transfer.step().await;
                 progress.advance(transfer.keys() - before);

@@ -12,6 +12,8 @@ pub(super) struct Budget {
     pub(super) controls: JobControls,
     /// The scrub's default speed, which is a setting.
     pub(super) scrub_percent: u32,
+    /// The default speed of moves beside clients.
+    pub(super) move_percent: u32,
     pub(super) has_clients: bool,
 }
 
@@ -29,7 +31,8 @@ impl Budget {
 
     fn requested_percent(&self, kind: JobKind) -> u32 {
         let default = match kind {
-            JobKind::Heal | JobKind::ManualHeal if !self.has_clients => 100,
+            JobKind::Heal | JobKind::ManualHeal | JobKind::Relocation if !self.has_clients => 100,
+            JobKind::Relocation => self.move_percent,
             JobKind::Lifecycle | JobKind::UploadExpiry | JobKind::Parity if self.has_clients => 20,
             // A user is waiting, and admission control already limits the requests.
             JobKind::Bulk => 100,

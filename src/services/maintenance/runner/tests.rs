@@ -10,11 +10,16 @@ use crate::MaintenanceConfig;
 struct FakeEnvironment {
     controls: Mutex<JobControls>,
     is_idle: AtomicBool,
+    cpu_percent: Mutex<Option<u32>>,
 }
 
 impl ClusterEnvironment for FakeEnvironment {
     fn has_active_clients(&self) -> bool {
         !self.is_idle.load(Ordering::Relaxed)
+    }
+
+    fn measure_cpu_percent(&self) -> Option<u32> {
+        *self.cpu_percent.lock()
     }
 
     fn job_controls(&self) -> JobControls {
@@ -116,6 +121,31 @@ async fn heal_yields_to_clients_unless_its_speed_is_set() {
         });
         assert_eq!(fixture.measure([job]).await, [expected]);
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn moves_beside_clients_take_what_the_cpu_has_room_for() {
+    let fixture = Fixture::new();
+    let job = JobKind::Relocation;
+    let share_at = async |cpu_percent| {
+        *fixture.environment.cpu_percent.lock() = Some(cpu_percent);
+        sleep(Duration::from_secs(20)).await;
+        let [percent] = fixture.measure([job]).await;
+        (fixture.runner.move_concurrency(), percent)
+    };
+    *fixture.environment.cpu_percent.lock() = Some(0);
+    fixture.spawn(job, FakeJob::default());
+    sleep(Duration::from_millis(50)).await;
+    assert_eq!(fixture.runner.move_concurrency(), 4, "starts with few keys");
+    assert_eq!(share_at(40).await, (16, 100));
+    assert_eq!(share_at(95).await, (4, 25));
+    assert_eq!(share_at(40).await, (16, 100));
+    fixture.environment.is_idle.store(true, Ordering::Relaxed);
+    assert_eq!(share_at(100).await, (32, 100), "without clients");
+    fixture.environment.is_idle.store(false, Ordering::Relaxed);
+    let percent = Some(80);
+    fixture.control(ControlChange::Speed { job, percent });
+    assert_eq!(share_at(100).await, (32, 80), "with a set speed");
 }
 
 #[tokio::test(start_paused = true)]

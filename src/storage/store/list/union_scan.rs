@@ -131,6 +131,15 @@ pub(crate) enum DriveContent {
 }
 
 impl KeyReplicas {
+    /// Returns the size of the largest version among the records, in bytes.
+    pub(crate) fn largest_size(&self) -> u64 {
+        let records = self.by_drive.iter().flat_map(|content| match content {
+            DriveContent::Records(records) => &records[..],
+            DriveContent::Offline | DriveContent::Unreadable => &[],
+        });
+        records.map(|header| header.size).max().unwrap_or(0)
+    }
+
     /// Returns whether all responding drives have the same readable records.
     pub(crate) fn is_consistent(&self) -> bool {
         let mut content = self

@@ -23,9 +23,12 @@ use crate::set::fences::raise_fences;
 use crate::set::key_locks::{KeyLocks, LockPriority};
 use crate::set::namespace::Namespace;
 use crate::store::Store;
+use crate::transfer::{MOVE_CONCURRENCY_MAX, key_weight};
 
 /// How many keys are moved concurrently, if their drives have room for all of them.
 const MOVE_CONCURRENCY: usize = 8;
+/// For how many small keys the largest counts.
+const KEY_WEIGHT_MAX: u32 = MOVE_CONCURRENCY_MAX / MOVE_CONCURRENCY as u32;
 /// How often the large versions of a key are copied while clients can change it. What arrives during
 /// the last round is copied while the key's writers wait.
 const COPY_ROUNDS: u32 = 3;
@@ -97,7 +100,7 @@ pub struct RelocationPass<'a> {
     is_resumed: bool,
     /// The scan, and its slots without a live key so far.
     current: Option<(UnionScan, EmptySlots)>,
-
+    concurrency: u32,
     stats: RelocationPassStats,
 }
 
@@ -115,6 +118,11 @@ impl RelocationPass<'_> {
         }
     }
 
+    /// Limits the keys in flight of later steps. A large key counts as several.
+    pub fn set_concurrency(&mut self, keys: u32) {
+        self.concurrency = keys.max(1);
+    }
+
     /// Moves the next batch of keys. Returns `false` at the end.
     pub fn step(&mut self) -> BoxFuture<'_, bool> {
         Box::pin(async move {
@@ -127,7 +135,7 @@ impl RelocationPass<'_> {
                 return true;
             };
             let has_more = relocator
-                .move_batch(source, union, empty, &mut self.stats)
+                .move_batch(source, union, empty, self.concurrency, &mut self.stats)
                 .await;
             let obstacles = &relocator.store.relocator_state.obstacles;
             if has_more {
@@ -188,7 +196,7 @@ impl<'a> Relocator<'a> {
             start_key: position.unwrap_or_default().to_vec(),
             is_resumed: position.is_some(),
             current: None,
-
+            concurrency: MOVE_CONCURRENCY_MAX,
             stats: RelocationPassStats::default(),
         }
     }
@@ -225,9 +233,11 @@ impl<'a> Relocator<'a> {
         namespace: &Arc<Namespace>,
         union: &mut UnionScan,
         empty_slots: &mut EmptySlots,
+        concurrency: u32,
         stats: &mut RelocationPassStats,
     ) -> bool {
         let mut batch: Vec<KeyRelocation> = Vec::new();
+        let mut weight = 0;
         let mut has_more = true;
         for _ in 0..KEYS_PER_STEP_MAX {
             let Some(replicas) = union.next().await else {
@@ -240,7 +250,10 @@ impl<'a> Relocator<'a> {
                 && let Some(relocation) = self.relocation_for(namespace, &record_key)
             {
                 match record_key.space() {
-                    KeySpace::Objects => batch.push(relocation),
+                    KeySpace::Objects => {
+                        weight += key_weight(replicas.largest_size(), KEY_WEIGHT_MAX);
+                        batch.push(relocation);
+                    }
                     KeySpace::Uploads => {
                         let slot = relocation.location.slot;
                         let is_closed = replicas.all_versions_deleted();
@@ -273,6 +286,7 @@ impl<'a> Relocator<'a> {
                             let object = relocation.key_location().record_key;
                             stats.last_open_upload = source.object_name(&object);
                         } else if !batch.iter().any(is_same_key) {
+                            weight += KEY_WEIGHT_MAX;
                             batch.push(relocation);
                         }
                     }
@@ -280,7 +294,7 @@ impl<'a> Relocator<'a> {
                     KeySpace::Parts => {}
                 }
             }
-            if batch.len() == MOVE_CONCURRENCY {
+            if batch.len() == MOVE_CONCURRENCY || weight >= concurrency {
                 break;
             }
         }

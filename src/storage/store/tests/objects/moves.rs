@@ -253,6 +253,33 @@ impl Cluster {
 }
 
 #[tokio::test(start_paused = true)]
+async fn transfer_limits_its_keys_in_flight_by_their_size() {
+    let names = ["a", "b", "c", "d", "e", "f"];
+    for (size, concurrency, expected) in [(9, 32, 6), (9, 4, 4), (LARGE, 4, 1), (LARGE, 16, 4)] {
+        let mut cluster = Cluster::new(2, 2);
+        for name in names {
+            put(&cluster.store, name, &content(size, 1)).await;
+        }
+        quiesce().await;
+        cluster.plan(&names);
+        let mut transfer = cluster.transfer(TransferKind::Mirror);
+        let fence = cluster.step(Step::Copy);
+        transfer.start_round(cluster.slots, fence).await;
+        transfer.set_concurrency(concurrency);
+        cluster.target().inject_fault(Fault::LateCommits);
+        let count = async {
+            sleep(Duration::from_millis(10)).await;
+            let in_flight = cluster.target().queued_requests();
+            cluster.target().clear_fault(Fault::LateCommits);
+            in_flight
+        };
+        let copy = async { while transfer.step().await {} };
+        assert_eq!(tokio::join!(count, copy).0, expected, "{size} bytes");
+        assert_eq!((transfer.keys(), transfer.take_error()), (6, None));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn changes_during_a_copy_reach_the_target() {
     for (data, parity) in [(1, 0), (2, 0), (2, 2)] {
         let mut cluster = Cluster::new(data, parity);

@@ -690,6 +690,25 @@ pub(crate) async fn run_pass(relocator: store::Relocator<'_>) -> store::Relocati
     pass.stats().clone()
 }
 
+#[tokio::test(start_paused = true)]
+async fn step_limits_its_keys_by_their_size() {
+    for (size, concurrency, expected) in [(9, 32, 8), (9, 4, 4), (1 << 20, 4, 1)] {
+        let widths = TwoWidths::new();
+        let old = widths.store(1, Stage::Old);
+        for number in 0..9 {
+            put(&old, &number.to_string(), &content(size, 1)).await;
+        }
+        quiesce().await;
+        let store = widths.store(2, Stage::Relocating);
+        let mut pass = store.relocator().pass(None);
+        pass.set_concurrency(concurrency);
+        while pass.stats().moved == 0 {
+            assert!(pass.step().await);
+        }
+        assert_eq!(pass.stats().moved, expected, "{size} bytes");
+    }
+}
+
 /// The position may be from before the slots started to move, or were leased to this process.
 #[tokio::test(start_paused = true)]
 async fn resumed_pass_finishes_no_slot() {
