@@ -5,13 +5,15 @@ import statistics
 import time
 
 from bench.deployment import Deployment, settle
-from bench.report import BenchError, number, progress, spread
+from bench.report import BenchError, Report, number, progress, spread
 from harness import KIB, MIB, free_ports
 
 NODES, DRIVES = 4, 2
 # The share of their rate that clients keep during a move.
 TARGET = 0.7
 READ_OBJECTS = 200
+# How long a change may take without clients.
+FINISH_SECONDS = 1800
 WORKLOADS = {
     "GET 4 KiB": ("get", {"size": 4 * KIB, "prefix": "small/"}),
     "PUT 4 KiB": ("put", {"size": 4 * KIB, "prefix": "new-small/"}),
@@ -23,7 +25,7 @@ WORKLOADS = {
 def add_arguments(parser):
     parser.add_argument("--objects", type=int, default=100_000, help="stored objects of 4 KiB")
     parser.add_argument("--large", type=int, default=500, help="stored objects of 8 MiB")
-    parser.add_argument("--clients", type=int, default=16, help="concurrent foreground requests")
+    parser.add_argument("--clients", type=int, default=16, help="concurrent foreground requests; 0 for none")
     parser.add_argument("--speed", type=int, help="of the relocation job in percent, instead of its default")
     parser.add_argument("--rounds", type=int, default=5, help="samples of each rate before a change")
     parser.add_argument("--seconds", type=float, default=1, help="of one sample")
@@ -59,8 +61,18 @@ def is_moving(deployment):
     return status["pendingMoves"] or status.get("widthChange", {}).get("pendingSlots")
 
 
+def measure_idle_change(report: Report, deployment: Deployment, label: str, edits: dict[str, int]) -> None:
+    plan, started = call(deployment, "apply", edits, "force=true"), time.monotonic()
+    deployment.wait_until(lambda: not is_moving(deployment), "finish the change", FINISH_SECONDS)
+    figures = f"{number(plan['bytesToMove'] / MIB)} MiB, {time.monotonic() - started:,.1f} s"
+    report.add(f"{label}: shards to write, and duration", figures)
+
+
 def measure_change(options, report, deployment, label, edits):
     settle([deployment], 60)
+    if not options.clients:
+        measure_idle_change(report, deployment, label, edits)
+        return
     before = [sample_round(options, deployment) for _ in range(options.rounds)]
     plan, started, during = call(deployment, "apply", edits, "force=true"), time.monotonic(), []
     while time.monotonic() - started < options.timeout:
@@ -101,5 +113,5 @@ def run(options, report):
             control = {"action": "speed", "job": "relocation", "percent": options.speed}
             deployment.request("POST", "/minio/admin/v3/jobs", body=json.dumps(control).encode())
         measure_change(options, report, deployment, "Fifth node", {})
-        deployment.wait_until(lambda: call(deployment, "status")["settled"], "finish the move", options.timeout)
+        deployment.wait_until(lambda: call(deployment, "status")["settled"], "finish the move", FINISH_SECONDS)
         measure_change(options, report, deployment, "Width 8 to 10", {"width": 10})

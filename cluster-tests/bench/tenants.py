@@ -3,6 +3,7 @@
 The attacker's clients run on the same cores as the server, at the lowest priority.
 """
 
+import argparse
 import concurrent.futures
 import io
 import os
@@ -12,15 +13,19 @@ import tarfile
 import time
 
 from bench.deployment import Client, Deployment, alternate, settle
-from bench.report import BenchError, number, paired_ratios, progress, spread
-from harness import KIB, MIB, SECRET, Server
+from bench.report import BenchError, Report, number, paired_ratios, progress, spread
+from harness import BINARY, KIB, MIB, SECRET, Server
 from harness.floods import bulk_delete, flood, open_connections
+from harness.hard_disk import HardDisks
+from harness.isolation import enter_mount_namespace
 from harness.tenants import Tenant
 
 RATE_TARGET, ADMIN_TARGET_MS, MEMORY_TARGET_MIB, BASELINE_TARGET = 1 / 3, 1000, 400, 0.95
 CONNECTIONS, KEYS = 500, 1000
 # How long an attack runs before the measurement starts.
 RAMP_SECONDS = 2
+# On hard disks: the heavy user's clients and object size, and the light user's objects, which are read only once.
+HEAVY_CLIENTS, HEAVY_SIZE, COLD_KEYS, COLD_SIZE = 64, 8 * MIB, 300, 256 * KIB
 
 
 class Endpoint:
@@ -36,8 +41,11 @@ def add_arguments(parser):
     parser.add_argument("--clients", type=int, default=8, help="concurrent requests of the other user")
     parser.add_argument("--seconds", type=float, default=3, help="of one sample")
     parser.add_argument("--attack", action="append", choices=ATTACKS, help="run only this attack; can be repeated")
-    parser.add_argument("--baseline", type=pathlib.Path, help="another binary, to compare the rates without an attack")
+    parser.add_argument(
+        "--baseline", type=pathlib.Path, help="another binary, to compare the rates without an attack, or on disks"
+    )
     parser.add_argument("--rounds", type=int, default=9, help="samples of that comparison")
+    parser.add_argument("--hard-disks", action="store_true", help="measure latencies on emulated disks; requires root")
 
 
 def load_flags(tenant):
@@ -173,7 +181,66 @@ def compare_with_baseline(options, report):
             report.add(f"{op.upper()} rate relative to the baseline", spread(ratios), f"≥ {BASELINE_TARGET}", is_met)
 
 
+def sample_latencies(options: argparse.Namespace, deployment: Deployment, prefix: str) -> dict[str, dict]:
+    """Runs one sequential client. It reads each object below `prefix` at most once."""
+    flags = {"clients": 1, "threads": 1, "seconds": options.seconds}
+    keys = {"prefix": prefix, "shuffle": 1, "keys": COLD_KEYS, "ops": COLD_KEYS}
+    return {
+        "GET 256 KiB": deployment.measure("get", size=COLD_SIZE, **keys, **flags),
+        "PUT 4 KiB": deployment.measure("put", size=4 * KIB, prefix=f"new/{prefix}", **flags),
+    }
+
+
+def measure_on_hard_disks(options: argparse.Namespace, report: Report, name: str, binary: pathlib.Path) -> None:
+    """Compares a light user's latency alone with that beside a user whose uploads saturate the disks."""
+    deployment = Deployment(options, name, binary=binary)
+    [port] = deployment.ports
+    with HardDisks(options.dir, [drive for _, drive in deployment.drives]) as disks, deployment:
+        try:
+            heavy = Tenant(Endpoint(deployment))
+            for prefix in ("alone/", "beside/"):
+                deployment.fill(COLD_KEYS, COLD_SIZE, prefix=prefix)
+            deployment.stop(port)
+            disks.remount()
+            deployment.start(port)
+            deployment.wait_until(lambda: deployment.request("PUT", "/bench/probe"), "accept writes")
+            disks.wait_until_quiet(2)
+            disks.set_delays(True)
+            alone = sample_latencies(options, deployment, "alone/")
+            flags = {"size": HEAVY_SIZE, "clients": HEAVY_CLIENTS, "threads": 1, **load_flags(heavy)}
+            with concurrent.futures.ThreadPoolExecutor(1) as pool:
+                seconds = RAMP_SECONDS + 2 * options.seconds + 2
+                running = pool.submit(deployment.load, "run", "put", seconds=seconds, **flags)
+                time.sleep(RAMP_SECONDS)
+                beside = sample_latencies(options, deployment, "beside/")
+        finally:
+            # The deployment would otherwise delete every file through the emulator.
+            for running_port in list(deployment.processes):
+                deployment.kill(running_port)
+            disks.close()
+    uploads = running.result()
+    report.raw[name] = {"alone": alone, "beside": beside, "heavy": uploads}
+    for label, result in beside.items():
+        figures = [number(us / 1000) for us in (alone[label]["p50_us"], result["p50_us"], result["p99_us"])]
+        report.add(f"{name}: {label}, ms: median alone; median and p99 beside", "{}; {}, {}".format(*figures))
+    report.add(f"{name}: the heavy user's MiB/s", number(uploads["ops_per_s"] * HEAVY_SIZE / MIB))
+    errors = sum(result["errors"] for result in (*beside.values(), uploads))
+    report.add(f"{name}: failed requests", str(errors), "0", errors == 0)
+
+
 def run(options, report):
+    if options.hard_disks:
+        if os.geteuid():
+            raise BenchError("emulated disks need FUSE and loop devices; run this suite as root")
+        enter_mount_namespace()
+        report.describe(
+            f"One node with four emulated hard disks. A light user has one client, and a heavy one {HEAVY_CLIENTS}"
+            f" that upload {HEAVY_SIZE // MIB} MiB each."
+        )
+        measure_on_hard_disks(options, report, "Sarsen", BINARY)
+        if options.baseline:
+            measure_on_hard_disks(options, report, "Baseline", options.baseline.resolve())
+        return
     report.describe(f"One node with four drives. The other user has {options.clients} clients and objects of 4 KiB.")
     for name in options.attack or ATTACKS:
         progress(name)
