@@ -259,6 +259,7 @@ impl Connection {
                 user: self.control.meters().get(subject, limits),
                 bucket: OnceLock::new(),
                 has_progressed: true.into(),
+                _node_count: self.control.contention.count_request(),
             }));
             request.account = account;
         }

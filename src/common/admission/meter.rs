@@ -118,6 +118,8 @@ pub struct Traffic {
     pub(crate) bucket: OnceLock<Arc<Meter>>,
     /// Set when the request starts or transfers data, unlike when it only wakes up for a timer.
     pub(crate) has_progressed: AtomicBool,
+    /// Counts the request among those of all accounts.
+    pub(crate) _node_count: Arc<()>,
 }
 
 impl Traffic {

@@ -317,6 +317,36 @@ async fn slow_requests_leave_the_window_of_their_account() {
     assert!(waits.iter().all(|wait| *wait < WAIT / 2));
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 32)]
+async fn busy_account_gets_the_workers_that_other_requests_do_not_need() {
+    let control = control(512, 1000);
+    let limits = RateLimits::default();
+    let flood = [(); 200].map(|()| user(&control));
+    let other = async |_| caller(&control, CallerClass::User, "bob", &limits).await;
+    for (competing, expected) in [(1, 30), (4, 24), (8, 16), (100, 16), (1, 30)] {
+        let others = join_all((0..competing).map(other)).await;
+        // Contention expires, so a busy machine may need another attempt.
+        let (traffic, cost) = loop {
+            for connection in [&others[0], &flood[0]] {
+                connection.traffic().unwrap().try_transfer(1);
+                connection.contender();
+            }
+            if let Some(contender) = flood[0].contender() {
+                break contender;
+            }
+        };
+        let mut turns = [(); 33].map(|()| traffic.user.turns.acquire(cost).boxed());
+        let mut granted = Vec::new();
+        for turn in &mut turns {
+            // The first poll yields to other tasks.
+            granted.extend(
+                (0..2).find_map(|_| tokio::task::unconstrained(turn.as_mut()).now_or_never()),
+            );
+        }
+        assert_eq!(granted.len(), expected, "{competing}");
+    }
+}
+
 #[tokio::test(start_paused = true)]
 async fn window_applies_while_another_user_is_active_on_a_peer() {
     for (remote_user, expected) in [("ann", 100), ("bob", 16)] {

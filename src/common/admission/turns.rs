@@ -2,8 +2,9 @@
 //!
 //! The runtime is fair between tasks, so an account with 500 connections would get 500 times the
 //! time of an account with one. While several accounts are active, a connection's task therefore
-//! runs only during a *turn*, and each account has turns for half of the worker threads. A turn
-//! ends when the task waits, so slow clients and drives use none.
+//! runs only during a *turn*. An account has turns for the worker threads that the requests of the
+//! others do not need, and at least for half of them. A turn ends when the task waits, so slow
+//! clients and drives use none.
 //!
 //! Logs and peers serve requests in the order of arrival. Under contention, each account therefore
 //! also has a *window* of requests that have started recently and have no response yet.
@@ -23,7 +24,12 @@ const CONTENTION_TTL_MS: u64 = 100;
 /// account's first request would otherwise wait behind all of them before it is recognised.
 const UNSCHEDULED_REQUESTS_MAX: usize = 64;
 /// An account that is alone has this many times as many turns, which keeps all workers busy.
-const UNCONTENDED_FACTOR: u32 = 8;
+const UNCONTENDED_FACTOR: usize = 8;
+/// The workers that an account leaves for each request of another: one for the connection, and one
+/// for the tasks that it starts.
+const WORKERS_PER_OTHER_REQUEST: usize = 2;
+/// The permits of an account, which its turns divide. With this many, rounding adds no turn.
+const PERMITS: usize = 1 << 28;
 /// The size of the window for each turn. It is large enough for group commit.
 pub(crate) const WINDOW_PER_TURN: usize = 16;
 
@@ -32,31 +38,47 @@ pub(crate) const WINDOW_PER_TURN: usize = 16;
 pub(crate) struct TurnQueue {
     turns: Semaphore,
     pub(crate) window: Arc<Semaphore>,
+    workers: usize,
+    /// The turns that the account has however busy the others are.
     pub(crate) capacity: usize,
     last_active_ms: AtomicU64,
 }
 
 impl Default for TurnQueue {
     fn default() -> Self {
-        let workers = Handle::try_current().map_or(1, |runtime| runtime.metrics().num_workers());
-        let capacity = workers.div_ceil(2);
-        Self {
-            turns: Semaphore::new(capacity * UNCONTENDED_FACTOR as usize),
-            window: Arc::new(Semaphore::new(capacity * WINDOW_PER_TURN)),
-            capacity,
-            last_active_ms: AtomicU64::new(u64::MAX),
-        }
+        Self::new(Handle::try_current().map_or(1, |runtime| runtime.metrics().num_workers()))
     }
 }
 
 impl TurnQueue {
-    /// Returns the permits that a turn takes, or `None` if so few requests need no turns.
-    pub(crate) fn cost(&self, requests: usize, is_contended: bool) -> Option<u32> {
-        if is_contended {
-            (requests > self.capacity).then_some(UNCONTENDED_FACTOR)
-        } else {
-            (requests > self.capacity * UNSCHEDULED_REQUESTS_MAX).then_some(1)
+    fn new(workers: usize) -> Self {
+        let capacity = workers.div_ceil(2);
+        Self {
+            turns: Semaphore::new(PERMITS),
+            window: Arc::new(Semaphore::new(capacity * WINDOW_PER_TURN)),
+            workers,
+            capacity,
+            last_active_ms: AtomicU64::new(u64::MAX),
         }
+    }
+
+    /// Returns the permits that a turn takes, or `None` if so few requests need no turns.
+    ///
+    /// `competing` is the number of other accounts' requests, if several accounts are active. It is
+    /// zero between two requests of a sequential client.
+    pub(crate) fn cost(&self, requests: usize, competing: Option<usize>) -> Option<u32> {
+        let (turns, unscheduled_max) = match competing {
+            Some(competing) => {
+                let reserved = competing.max(1) * WORKERS_PER_OTHER_REQUEST;
+                let turns = self.workers.saturating_sub(reserved).max(self.capacity);
+                (turns, turns)
+            }
+            None => (
+                self.capacity * UNCONTENDED_FACTOR,
+                self.capacity * UNSCHEDULED_REQUESTS_MAX,
+            ),
+        };
+        (requests > unscheduled_max).then(|| (PERMITS / turns) as u32)
     }
 
     /// Waits for a turn, and then until the tasks that are ready have run.
@@ -75,6 +97,8 @@ pub(crate) struct ContentionDetector {
     /// The address of the queue that was last active.
     last_active: AtomicUsize,
     contended_until_ms: AtomicU64,
+    /// Each request of an account holds a clone.
+    requests: Arc<()>,
 }
 
 impl ContentionDetector {
@@ -83,7 +107,18 @@ impl ContentionDetector {
             origin: Instant::now(),
             last_active: AtomicUsize::new(0),
             contended_until_ms: AtomicU64::new(0),
+            requests: Arc::default(),
         }
+    }
+
+    /// Counts a request for as long as the result exists.
+    pub(crate) fn count_request(&self) -> Arc<()> {
+        Arc::clone(&self.requests)
+    }
+
+    /// Returns how many requests of all accounts are running or waiting.
+    pub(crate) fn active_requests(&self) -> usize {
+        Arc::strong_count(&self.requests) - 1
     }
 
     /// Returns whether several accounts have run recently. Records first that `running` runs now.

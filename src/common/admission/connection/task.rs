@@ -109,7 +109,7 @@ impl Connection {
     }
 
     /// Returns the meters of the current request and the cost of its turn, if it needs one.
-    fn contender(&self) -> Option<(Arc<Traffic>, u32)> {
+    pub(crate) fn contender(&self) -> Option<(Arc<Traffic>, u32)> {
         let state = self.state.lock();
         let traffic = state.request.traffic.as_ref()?;
         let turns = &traffic.user.turns;
@@ -118,8 +118,12 @@ impl Connection {
             || traffic.bucket.get().is_some()
             || traffic.active_requests() > turns.capacity;
         let is_running = is_competing && traffic.has_progressed.swap(false, Ordering::Relaxed);
-        let is_contended = self.control.contention.observe(is_running.then_some(turns));
-        let cost = turns.cost(traffic.active_requests(), is_contended)?;
+        let contention = &self.control.contention;
+        let requests = traffic.active_requests();
+        let competing = contention
+            .observe(is_running.then_some(turns))
+            .then(|| contention.active_requests().saturating_sub(requests));
+        let cost = turns.cost(requests, competing)?;
         Some((Arc::clone(traffic), cost))
     }
 
