@@ -154,8 +154,8 @@ table! {
         Runtime("api", "request limits, CORS, root access and cleanup of stale multipart uploads")
     {
         /// Maximum number of concurrent requests; 0 is automatic. That is one per 8 MiB of memory,
-        /// from 4 to 512, and respects container and systemd limits. Further requests wait.
-        /// Anonymous requests may use [half](limits.md#admission-control).
+        /// within container and systemd limits, from 4 to 64 per core, or to 512 on up to 8 cores.
+        /// Further requests wait. Anonymous requests may use [half](limits.md#admission-control).
         REQUESTS_MAX: u32 = number!().expecting("a number of requests"), default("0"),
             labelled("Concurrent requests");
         /// How long a request may wait for a free request slot. It then fails with 503.

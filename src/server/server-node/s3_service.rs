@@ -26,14 +26,17 @@ use crate::local_node::LocalNode;
 /// below. A request holds up to a quarter of it.
 const MEMORY_PER_REQUEST: u64 = 8 << 20;
 const REQUESTS_MIN: usize = 4;
-const REQUESTS_MAX: usize = 512;
+/// The upper bound follows the number of cores, and counts at least `CORES_MIN` of them.
+const REQUESTS_PER_CORE: usize = 64;
+const CORES_MIN: usize = 8;
 /// Under a bandwidth limit, a response is sent in pieces of this size, to keep the pauses short.
 const PACED_PIECE_LEN: usize = 32 << 10;
 
-/// Returns the default number of request slots for a process that may use `memory` bytes.
-pub fn default_request_slots(memory: u64) -> usize {
+/// Returns the default number of request slots for a process that may use `memory` bytes and
+/// `cores` cores.
+pub fn default_request_slots(memory: u64, cores: usize) -> usize {
     let slots = usize::try_from(memory / MEMORY_PER_REQUEST).unwrap_or(usize::MAX);
-    slots.clamp(REQUESTS_MIN, REQUESTS_MAX)
+    slots.clamp(REQUESTS_MIN, cores.max(CORES_MIN) * REQUESTS_PER_CORE)
 }
 
 /// Connects an S3 handler to the components of a node. Its event streams are empty.
@@ -201,10 +204,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_default_number_of_slots_follows_memory_within_bounds() {
+    fn the_default_number_of_slots_follows_memory_and_cores() {
         assert_eq!(
-            [0, 256 << 20, u64::MAX].map(default_request_slots),
+            [0, 256 << 20, u64::MAX].map(|memory| default_request_slots(memory, 2)),
             [4, 32, 512]
+        );
+        assert_eq!(
+            [8 << 30, u64::MAX].map(|memory| default_request_slots(memory, 32)),
+            [1024, 2048]
         );
     }
 }

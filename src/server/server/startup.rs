@@ -67,7 +67,7 @@ use server_telemetry::request_log::{AuthFailures, RequestLogger};
 use server_telemetry::router::Router;
 use server_telemetry::startup_gate::StartupGate;
 use tokio::io::DuplexStream;
-use tokio::runtime::{Builder, Runtime};
+use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::{Mutex, watch};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::timeout;
@@ -316,7 +316,10 @@ async fn run(
         node: Arc::clone(&node),
         backend,
         metrics: Arc::clone(&ports.metrics),
-        default_slots: default_request_slots(memory_max()),
+        default_slots: default_request_slots(
+            memory_max(),
+            Handle::current().metrics().num_workers(),
+        ),
     };
     let service = start_api(&config, api, rate_tx, &mut background);
     spawn_reporters(&node, ports.acceptor, started.previous_root.take());
