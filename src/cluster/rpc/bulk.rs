@@ -119,7 +119,10 @@ pub(crate) async fn call<M: BulkMessage, A: Message + Default>(
     let response = connection.call(request).await.map_err(Status::from_error)?;
     match Status::from_header_map(response.headers()) {
         Some(status) if status.code() != tonic::Code::Ok => Err(status),
-        _ => Ok(MessageReader::new(response.into_body())),
+        _ => Ok(MessageReader {
+            _connection: Some(connection),
+            ..MessageReader::new(response.into_body())
+        }),
     }
 }
 
@@ -138,6 +141,8 @@ pub(crate) fn streaming_response<M: BulkMessage>(
 pub(crate) struct MessageReader<M> {
     body: Incoming,
     buffer: ChunkBuffer,
+    /// Keeps the channel of a response open.
+    _connection: Option<Connection>,
     marker: PhantomData<fn() -> M>,
 }
 
@@ -146,6 +151,7 @@ impl<M: Message + Default> MessageReader<M> {
         Self {
             body,
             buffer: ChunkBuffer::default(),
+            _connection: None,
             marker: PhantomData,
         }
     }

@@ -44,12 +44,14 @@ const PING_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Maximum message size. It must fit a shard frame or a complete version record.
 pub(crate) const MESSAGE_LEN_MAX: usize = 4 << 20;
-/// Maximum HTTP/2 frame size. A shard frame should fit, because a payload that arrives in one
-/// HTTP/2 frame is not copied.
-pub(crate) const FRAME_LEN_MAX: u32 = (1 << 20) + 64;
+/// Maximum HTTP/2 frame size. Any payload fits, because one that spans frames must be copied.
+pub(crate) const FRAME_LEN_MAX: u32 = MESSAGE_LEN_MAX as u32;
 /// HTTP/2 flow control windows, in bytes.
 pub(crate) const STREAM_WINDOW: u32 = 4 << 20;
 pub(crate) const CONNECTION_WINDOW: u32 = 16 << 20;
+/// Both windows for the responses on a shard channel. The end of a window splits a payload. The
+/// size costs no memory, because responses are passed to their callers as they arrive.
+const SHARD_RESPONSE_WINDOW: u32 = 1 << 30;
 
 /// The traffic on a channel. Shard data can saturate a connection, so it is kept apart from
 /// latency-sensitive requests.
@@ -74,6 +76,7 @@ impl TrafficClass {
 }
 
 /// The node that a channel connects to.
+#[derive(Clone)]
 pub(crate) struct Endpoint {
     /// Host and port.
     pub(crate) address: String,
@@ -81,6 +84,8 @@ pub(crate) struct Endpoint {
     pub(crate) name: ServerName<'static>,
     /// This node's TLS credentials.
     pub(crate) tls: Credentials,
+    /// The totals of all channels to that node.
+    pub(crate) traffic: Arc<TrafficCounters>,
 }
 
 #[derive(Clone)]
@@ -100,7 +105,6 @@ pub(crate) struct Channel {
     state: watch::Receiver<State>,
     task: AbortHandle,
     is_unresolved: Arc<AtomicBool>,
-    pub(crate) traffic: Arc<TrafficCounters>,
 }
 
 impl Drop for Channel {
@@ -113,16 +117,14 @@ impl Channel {
     /// Starts connecting in the background.
     pub(crate) fn new(endpoint: Endpoint, class: TrafficClass) -> Self {
         let (sender, state) = watch::channel(State::Connecting);
-        let traffic = Arc::default();
         let resolver = Resolver::default();
         let is_unresolved = Arc::clone(&resolver.is_failing);
-        let reconnect = reconnect_loop(endpoint, resolver, class, sender, Arc::clone(&traffic));
+        let reconnect = reconnect_loop(endpoint, resolver, class, sender);
         let task = tokio::spawn(reconnect).abort_handle();
         Self {
             state,
             task,
             is_unresolved,
-            traffic,
         }
     }
 
@@ -150,11 +152,7 @@ impl Channel {
     /// reconnect, but fails at once if the last attempt failed.
     pub(crate) fn client(&self) -> impl Future<Output = Result<Client, NotSent>> + Send + use<> {
         let connection = self.connection();
-        async move {
-            Ok(DriveClient::with_origin(connection.await?, origin())
-                .max_decoding_message_size(MESSAGE_LEN_MAX)
-                .max_encoding_message_size(MESSAGE_LEN_MAX))
-        }
+        async move { Ok(connection.await?.into_client()) }
     }
 
     /// Like [`Self::client`], but returns the raw connection, for the other services.
@@ -165,7 +163,10 @@ impl Channel {
         async move {
             let resolved = state.wait_for(|state| !matches!(state, State::Connecting));
             match resolved.await.as_deref() {
-                Ok(State::Up(sender)) => Ok(Connection(sender.clone())),
+                Ok(State::Up(sender)) => Ok(Connection {
+                    sender: sender.clone(),
+                    _channel: None,
+                }),
                 Ok(State::Down(reason)) => Err(NotSent(Arc::clone(reason))),
                 Ok(State::Connecting) | Err(_) => Err(NotSent("the channel is closed".into())),
             }
@@ -195,14 +196,14 @@ async fn reconnect_loop(
     mut resolver: Resolver,
     class: TrafficClass,
     state: watch::Sender<State>,
-    traffic: Arc<TrafficCounters>,
 ) {
+    let traffic = &endpoint.traffic;
     let mut backoff = Backoff::new(BACKOFF_MIN, BACKOFF_MAX);
     let mismatches = MismatchLogger::default();
     loop {
         let attempt = async {
             let addresses = resolver.resolve(&endpoint.address).await?;
-            connect(&endpoint, addresses, class, &traffic).await
+            connect(&endpoint, addresses, class).await
         };
         let reason = match timeout(CONNECT_TIMEOUT, attempt).await {
             Ok(Ok((sender, connection))) => {
@@ -256,7 +257,6 @@ async fn connect(
     endpoint: &Endpoint,
     addresses: &[SocketAddr],
     class: TrafficClass,
-    traffic: &Arc<TrafficCounters>,
 ) -> Result<
     (
         SendRequest<Body>,
@@ -273,17 +273,21 @@ async fn connect(
         .await?;
     enlarge_write_buffer(stream.get_mut().1);
     let revoked = endpoint.tls.watch_peer(stream.get_ref().1);
+    let (stream_window, connection_window) = match class {
+        TrafficClass::Control | TrafficClass::Calls => (STREAM_WINDOW, CONNECTION_WINDOW),
+        TrafficClass::Shards => (SHARD_RESPONSE_WINDOW, SHARD_RESPONSE_WINDOW),
+    };
     let (sender, connection) = Builder::new(TokioExecutor::new())
         .timer(TokioTimer::new())
-        .initial_stream_window_size(STREAM_WINDOW)
-        .initial_connection_window_size(CONNECTION_WINDOW)
+        .initial_stream_window_size(stream_window)
+        .initial_connection_window_size(connection_window)
         .max_frame_size(FRAME_LEN_MAX)
         .max_send_buf_size(MESSAGE_LEN_MAX)
         .max_local_error_reset_streams(None)
         .keep_alive_interval(PING_INTERVAL)
         .keep_alive_timeout(class.ping_timeout())
         .keep_alive_while_idle(true)
-        .handshake(TokioIo::new(traffic.count(stream)))
+        .handshake(TokioIo::new(endpoint.traffic.count(stream)))
         .await?;
     let ended = async move {
         tokio::select! {
@@ -303,7 +307,27 @@ pub(crate) type Client = DriveClient<Connection>;
 
 /// Adapts an HTTP/2 connection to the `tower` service that the generated client needs.
 #[derive(Clone)]
-pub(crate) struct Connection(SendRequest<Body>);
+pub(crate) struct Connection {
+    sender: SendRequest<Body>,
+    _channel: Option<Arc<Channel>>,
+}
+
+impl Connection {
+    /// Keeps `channel` in use for as long as this connection or a clone of it exists.
+    pub(crate) fn keep_open(self, channel: Arc<Channel>) -> Self {
+        Self {
+            _channel: Some(channel),
+            ..self
+        }
+    }
+
+    /// Returns a client of the `Drive` service.
+    pub(crate) fn into_client(self) -> Client {
+        DriveClient::with_origin(self, origin())
+            .max_decoding_message_size(MESSAGE_LEN_MAX)
+            .max_encoding_message_size(MESSAGE_LEN_MAX)
+    }
+}
 
 impl tower::Service<Request<Body>> for Connection {
     type Response = Response<Incoming>;
@@ -318,7 +342,7 @@ impl tower::Service<Request<Body>> for Connection {
     fn call(&mut self, mut request: Request<Body>) -> Self::Future {
         protocol::add_version_headers(request.headers_mut());
         protocol::add_io_owner(request.headers_mut());
-        let response = self.0.try_send_request(request);
+        let response = self.sender.try_send_request(request);
         Box::pin(async move {
             response.await.map_err(|mut failure| {
                 let returned = failure.take_message().is_some();
@@ -335,17 +359,23 @@ impl tower::Service<Request<Body>> for Connection {
 
 #[cfg(test)]
 mod tests {
+    use bytes::Bytes;
+    use futures_util::{StreamExt, stream};
+    use http_body::Frame;
+    use http_body_util::{BodyExt, StreamBody};
+    use hyper::server::conn::http2;
+    use hyper::service::service_fn;
     use tokio::io::AsyncReadExt;
     use tokio::net::TcpListener;
     use tokio_rustls::TlsAcceptor;
+    use tower::Service;
 
     use super::*;
     use crate::credentials::{CertificateAuthority, server_name};
+    use crate::reader::READ_LEN_MAX;
     use crate::tests::{NODE_1, NODE_2, SEED};
 
-    #[tokio::test]
-    async fn reconnect_backs_off_when_peer_closes_immediately() {
-        const RECONNECTS: u32 = 10;
+    async fn listen() -> (TcpListener, TlsAcceptor, Endpoint) {
         let authority = CertificateAuthority::new(&SEED).unwrap();
         let acceptor = TlsAcceptor::from(authority.credentials(NODE_2).unwrap().server());
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -353,7 +383,39 @@ mod tests {
             address: listener.local_addr().unwrap().to_string(),
             name: server_name(NODE_2),
             tls: authority.credentials(NODE_1).unwrap(),
+            traffic: Arc::default(),
         };
+        (listener, acceptor, endpoint)
+    }
+
+    /// A payload that arrives in pieces must be copied into one buffer.
+    #[tokio::test]
+    async fn largest_shard_reads_arrive_in_one_piece_each() {
+        const READS: usize = 12;
+        // An odd length, so that no window ends between two payloads.
+        const LEN: usize = READ_LEN_MAX - 1;
+        let (listener, acceptor, endpoint) = listen().await;
+        let channel = Channel::new(endpoint, TrafficClass::Shards);
+        let (stream, _) = listener.accept().await.unwrap();
+        let stream = TokioIo::new(acceptor.accept(stream).await.unwrap());
+        let service = service_fn(|_| async {
+            let payloads = stream::repeat(Bytes::from(vec![7; LEN])).take(READS);
+            let frames = payloads.map(|payload| Ok::<_, Status>(Frame::data(payload)));
+            Ok::<_, Status>(Response::new(Body::new(StreamBody::new(frames))))
+        });
+        tokio::spawn(http2::Builder::new(TokioExecutor::new()).serve_connection(stream, service));
+        let request = Request::post(origin()).body(Body::empty()).unwrap();
+        let mut connection = channel.connection().await.unwrap();
+        let body = connection.call(request).await.unwrap().into_body();
+        let lens = body.into_data_stream().map(|piece| piece.unwrap().len());
+        let lens: Vec<_> = lens.take(READS).collect().await;
+        assert_eq!(lens, [LEN; READS]);
+    }
+
+    #[tokio::test]
+    async fn reconnect_backs_off_when_peer_closes_immediately() {
+        const RECONNECTS: u32 = 10;
+        let (listener, acceptor, endpoint) = listen().await;
         let started = Instant::now();
         let _channel = Channel::new(endpoint, TrafficClass::Calls);
         for _ in 0..=RECONNECTS {

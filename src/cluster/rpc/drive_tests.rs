@@ -33,7 +33,7 @@ async fn wait_for_status(drive: &RemoteDrive, condition: impl Fn(&Status) -> boo
     }
 }
 
-fn records_request() -> RecordsRequest {
+pub(crate) fn records_request() -> RecordsRequest {
     let key = ObjectKey::parse("key").unwrap();
     RecordsRequest {
         raise_fence: None,

@@ -29,6 +29,7 @@
 mod admissions;
 mod bulk;
 mod channel;
+mod channel_group;
 mod credentials;
 mod drive_error;
 mod drive_status;
@@ -41,6 +42,7 @@ mod mismatch;
 mod mux_client;
 mod mux_server;
 mod node_client;
+mod on_demand;
 mod pages;
 mod peers;
 mod protocol;

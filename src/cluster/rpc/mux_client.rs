@@ -4,10 +4,12 @@
 //! as the load rises.
 
 use std::collections::HashMap;
+use std::ops::Deref;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
+use futures_util::future::try_join_all;
 use futures_util::stream::{self, Stream};
 use futures_util::task::AtomicWaker;
 use parking_lot::Mutex;
@@ -19,8 +21,9 @@ use tokio::sync::oneshot;
 use tokio::task::JoinSet;
 use tonic::Status;
 
-use crate::bulk;
-use crate::channel::{Channel, Client, Connection, NotSent};
+use crate::bulk::{self, MessageReader};
+use crate::channel::{Connection, NotSent};
+use crate::channel_group::ChannelGroup;
 
 /// Maximum size of a batch in bytes, unless it holds a single item.
 const BATCH_LEN_MAX: usize = 1 << 20;
@@ -30,40 +33,36 @@ const PENDING_MAX: usize = 16 << 10;
 /// The parts of a response, or an error.
 type MuxResult = Result<Vec<Outcome>, Status>;
 
-/// Holds the session with a node, and replaces it after it ends.
-#[derive(Default)]
-pub(crate) struct MuxClient(Mutex<Option<Arc<MuxSession>>>);
+/// A stream of requests to a node, which starts them in the order in which they were queued.
+/// Dropping it ends the stream.
+pub(crate) struct MuxSession(Arc<RequestQueue>);
 
-impl Drop for MuxClient {
+impl Drop for MuxSession {
     fn drop(&mut self) {
-        if let Some(session) = self.0.get_mut().take() {
-            session.close(&Status::cancelled("the RPC client was dropped"));
-        }
+        self.close(&Status::cancelled("the RPC session was dropped"));
     }
 }
 
-impl MuxClient {
-    /// Returns the current session or starts a new one, which fails at once if a channel is down.
-    pub(crate) fn session(&self, calls: &Channel, reads: &[Channel]) -> Arc<MuxSession> {
-        let mut current = self.0.lock();
-        if let Some(current) = current.as_ref().filter(|current| !current.has_ended()) {
-            return Arc::clone(current);
-        }
-        let new = Arc::new(MuxSession::default());
-        tokio::spawn(run_session(
-            calls.client(),
-            reads.iter().map(Channel::connection).collect(),
-            Arc::clone(&new),
-        ));
-        *current = Some(Arc::clone(&new));
-        new
-    }
+impl Deref for MuxSession {
+    type Target = RequestQueue;
 
-    /// Sends queued unpins without waiting for another request.
-    pub(crate) fn flush(&self) {
-        if let Some(current) = &*self.0.lock() {
-            current.send_waker.wake();
-        }
+    fn deref(&self) -> &RequestQueue {
+        &self.0
+    }
+}
+
+impl MuxSession {
+    /// Starts a session on the connection at `index` of `calls`. Shard reads are returned on all
+    /// connections of `reads`. The session fails at once if the node is unreachable.
+    pub(crate) fn start(calls: &ChannelGroup, index: usize, reads: &ChannelGroup) -> Self {
+        let queue = Arc::<RequestQueue>::default();
+        let reads = (0..reads.size()).map(|index| reads.connection(index));
+        tokio::spawn(run_session(
+            calls.connection(index),
+            reads.collect(),
+            Arc::clone(&queue),
+        ));
+        Self(queue)
     }
 }
 
@@ -73,7 +72,7 @@ pub(crate) fn not_sent_status(unsent: NotSent) -> Status {
 
 /// The queued and outstanding requests of one stream.
 #[derive(Default)]
-pub(crate) struct MuxSession {
+pub(crate) struct RequestQueue {
     state: Mutex<SessionState>,
     /// Wakes the request stream to send the next batch.
     send_waker: AtomicWaker,
@@ -92,7 +91,12 @@ struct PendingRequest {
     parts: Vec<Outcome>,
 }
 
-impl MuxSession {
+impl RequestQueue {
+    /// Sends queued unpins without waiting for another request.
+    pub(crate) fn flush(&self) {
+        self.send_waker.wake();
+    }
+
     pub(crate) fn has_ended(&self) -> bool {
         self.state.lock().ended
     }
@@ -197,27 +201,30 @@ impl MuxSession {
     }
 }
 
+/// Opens a stream for the responses to shard reads, and returns it with its ID.
+async fn open_frame_stream(
+    connection: impl Future<Output = Result<Connection, NotSent>>,
+) -> Result<(u64, MessageReader<proto::MuxResponse>), Status> {
+    let connection = connection.await.map_err(not_sent_status)?;
+    let request = stream::iter([proto::Empty {}]);
+    let mut frames: MessageReader<proto::MuxResponse> =
+        bulk::call(connection, bulk::READ_PATH, request).await?;
+    Ok((frames.next().await?.map_or(0, |first| first.id), frames))
+}
+
 async fn run_session(
-    calls: impl Future<Output = Result<Client, NotSent>>,
+    calls: impl Future<Output = Result<Connection, NotSent>>,
     reads: Vec<impl Future<Output = Result<Connection, NotSent>>>,
-    session: Arc<MuxSession>,
+    session: Arc<RequestQueue>,
 ) {
     let exchange = async {
-        let mut frame_streams = Vec::new();
-        let mut frame_stream_ids = Vec::new();
-        for reads in reads {
-            let reads = reads.await.map_err(not_sent_status)?;
-            let open_request = stream::iter([proto::Empty {}]);
-            let mut frames =
-                bulk::call::<_, proto::MuxResponse>(reads, bulk::READ_PATH, open_request).await?;
-            frame_stream_ids.push(frames.next().await?.map_or(0, |first| first.id));
-            frame_streams.push(frames);
-        }
+        let opened = try_join_all(reads.into_iter().map(open_frame_stream)).await?;
+        let (frame_stream_ids, frame_streams): (_, Vec<_>) = opened.into_iter().unzip();
         let requests = RequestStream {
             session: Arc::clone(&session),
             frame_stream_ids,
         };
-        let mut calls = calls.await.map_err(not_sent_status)?;
+        let mut calls = calls.await.map_err(not_sent_status)?.into_client();
         let mut responses = calls.batch(requests).await?.into_inner();
         // Read the streams in separate tasks, so that frames do not delay small responses. The
         // session ends when any stream does.
@@ -260,7 +267,7 @@ pub(crate) fn take_batch<M: Message>(queue: &mut Vec<M>) -> Vec<M> {
 
 /// The outgoing request batches of a session.
 struct RequestStream {
-    session: Arc<MuxSession>,
+    session: Arc<RequestQueue>,
     /// The IDs of the session's frame streams that have not been sent. Each batch carries one.
     frame_stream_ids: Vec<u64>,
 }
@@ -302,7 +309,7 @@ mod tests {
     /// would run twice.
     #[test]
     fn sent_request_is_never_reported_as_not_sent() {
-        let session = MuxSession::default();
+        let session = RequestQueue::default();
         let mut pending = Box::pin(session.call(Op::Unpin(1)));
         assert!((&mut pending).now_or_never().is_none());
         assert_eq!(take_batch(&mut session.state.lock().queue).len(), 1);

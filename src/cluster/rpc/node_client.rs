@@ -3,6 +3,7 @@
 //! A status poll waits on the peer until the status changes. It also ends after [`POLL_WAIT`],
 //! which shows that the peer still responds.
 
+use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::pin::pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -12,19 +13,19 @@ use std::time::Duration;
 use futures_util::future::select_all;
 use parking_lot::Mutex;
 use proto::gossip_client::GossipClient;
-use proto::mux_request::Op;
-use proto::mux_response::Outcome;
-use tokio::runtime::Handle;
 use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 use types::NodeId;
 
-use crate::channel::{Channel, Endpoint, TrafficClass, origin};
+use crate::channel::{Channel, Connection, Endpoint, NotSent, TrafficClass, origin};
+use crate::channel_group::ChannelGroup;
 use crate::credentials::{Credentials, server_name};
-use crate::mux_client::{MuxClient, MuxSession};
+use crate::mux_client::MuxSession;
+use crate::on_demand::OnDemand;
 use crate::remote_drive::{CONTROL_TIMEOUT, DriveClient};
+use crate::traffic::TrafficCounters;
 
 /// The shortest interval between drive status polls. It applies while the drives are written to.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
@@ -39,12 +40,6 @@ const FAILED_POLLS_MAX: u32 = 2;
 /// Maximum number of queued gossip messages. Further ones are dropped.
 const GOSSIP_QUEUE_LEN: usize = 16;
 
-/// Returns the number of connections to a peer for shard reads, and again for writes. One
-/// connection is encrypted by one core at a time.
-fn shard_channel_count(cores: usize) -> usize {
-    (cores / 8).clamp(1, 4)
-}
-
 /// The client for one peer.
 pub(crate) struct PeerClient {
     pub(crate) address: String,
@@ -55,17 +50,22 @@ pub(crate) struct PeerClient {
     /// For Raft and gossip.
     pub(crate) control: Channel,
     /// For small requests.
-    pub(crate) calls: Channel,
+    pub(crate) calls: ChannelGroup,
     /// The queue of gossip messages.
     gossip: Mutex<Option<mpsc::Sender<proto::GossipMessage>>>,
-    /// Multiplexes small requests over `calls`.
-    mux: MuxClient,
+    /// One session for each channel of `calls`.
+    sessions: Box<[OnDemand<MuxSession>]>,
+    /// The index of the session of each drive number.
+    drive_sessions: Mutex<BTreeMap<u16, usize>>,
+    /// The number of forwarded requests so far, which selects the next session.
+    forward_count: AtomicUsize,
     /// For shard reads.
-    pub(crate) reads: Vec<Channel>,
+    reads: ChannelGroup,
     /// For shard writes.
-    pub(crate) writes: Vec<Channel>,
+    writes: ChannelGroup,
     /// The number of shard writes so far, which selects the next channel.
     write_count: AtomicUsize,
+    pub(crate) traffic: Arc<TrafficCounters>,
     drives: Mutex<Vec<Weak<DriveClient>>>,
     /// Triggers an immediate poll when a drive is added.
     poll_now: Arc<Notify>,
@@ -74,29 +74,35 @@ pub(crate) struct PeerClient {
 }
 
 impl PeerClient {
-    /// Starts connecting and polling in the background.
-    pub(crate) fn new(id: NodeId, address: &str, tls: &Credentials) -> Arc<Self> {
-        let channel = |class| {
-            let target = Endpoint {
-                address: address.to_owned(),
-                name: server_name(id),
-                tls: tls.clone(),
-            };
-            Channel::new(target, class)
+    /// Starts connecting and polling in the background. `group_size` is the number of sessions,
+    /// and of the connections for each kind of traffic other than control.
+    pub(crate) fn new(
+        id: NodeId,
+        address: &str,
+        tls: &Credentials,
+        group_size: usize,
+    ) -> Arc<Self> {
+        let endpoint = Endpoint {
+            address: address.to_owned(),
+            name: server_name(id),
+            tls: tls.clone(),
+            traffic: Arc::default(),
         };
-        let count = shard_channel_count(Handle::current().metrics().num_workers());
-        let shard_channels = || (0..count).map(|_| channel(TrafficClass::Shards)).collect();
+        let group = |class| ChannelGroup::new(endpoint.clone(), class, group_size);
         let node = Arc::new(Self {
             address: address.to_owned(),
             round_trip: Mutex::default(),
             protocol_error: Mutex::default(),
-            control: channel(TrafficClass::Control),
-            calls: channel(TrafficClass::Calls),
+            control: Channel::new(endpoint.clone(), TrafficClass::Control),
+            calls: group(TrafficClass::Calls),
             gossip: Mutex::default(),
-            mux: MuxClient::default(),
-            reads: shard_channels(),
-            writes: shard_channels(),
+            sessions: (0..group_size).map(|_| OnDemand::default()).collect(),
+            drive_sessions: Mutex::default(),
+            forward_count: AtomicUsize::new(0),
+            reads: group(TrafficClass::Shards),
+            writes: group(TrafficClass::Shards),
             write_count: AtomicUsize::new(0),
+            traffic: endpoint.traffic,
             drives: Mutex::default(),
             poll_now: Arc::default(),
             flush_due: Notify::new(),
@@ -105,17 +111,15 @@ impl PeerClient {
         node
     }
 
-    /// Returns the channels for shard reads and writes.
-    pub(crate) fn shard_channels(&self) -> impl Iterator<Item = &Channel> {
-        self.reads.iter().chain(&self.writes)
+    /// Returns the permanent channels for shard reads and writes.
+    fn shard_channels(&self) -> impl Iterator<Item = &Channel> {
+        [&self.reads.first, &self.writes.first].into_iter()
     }
 
-    /// Returns the channel for the next shard file.
-    pub(crate) fn next_write_channel(&self) -> &Channel {
-        let index = self.write_count.fetch_add(1, Ordering::Relaxed) % self.writes.len();
-        self.writes
-            .get(index)
-            .expect("the index is below the length")
+    /// Returns the connection for the next shard file.
+    pub(crate) async fn write_connection(&self) -> Result<Connection, NotSent> {
+        let index = self.write_count.fetch_add(1, Ordering::Relaxed);
+        self.writes.connection(index).await
     }
 
     /// Sends a message on a long-lived stream, which is several times cheaper than one call each.
@@ -134,14 +138,35 @@ impl PeerClient {
         let _ = sender.get_or_insert_with(open_stream).try_send(message);
     }
 
-    /// Sends a request in the multiplexed session, and returns the parts of its response.
-    pub(crate) async fn call(&self, op: Op) -> Result<Vec<Outcome>, Status> {
-        self.session().call(op).await
+    /// Returns the session at `index`, modulo their number. Its requests arrive in order.
+    pub(crate) fn session(&self, index: usize) -> Arc<MuxSession> {
+        let slot = self.sessions.get(index % self.sessions.len());
+        slot.expect("the index is below the length").get(
+            |session| !session.has_ended(),
+            || MuxSession::start(&self.calls, index, &self.reads),
+        )
     }
 
-    /// Returns the current session. Its requests arrive in order.
-    pub(crate) fn session(&self) -> Arc<MuxSession> {
-        self.mux.session(&self.calls, &self.reads)
+    /// Returns the session for the next forwarded request. These have no order.
+    pub(crate) fn forward_session(&self) -> Arc<MuxSession> {
+        self.session(self.forward_count.fetch_add(1, Ordering::Relaxed))
+    }
+
+    /// Returns the index of a drive's session. It never changes, and the drives take turns.
+    pub(crate) fn session_index(&self, drive_number: u16) -> usize {
+        let mut indexes = self.drive_sessions.lock();
+        let next = indexes.len();
+        *indexes.entry(drive_number).or_insert(next)
+    }
+
+    /// Closes the sessions and additional connections that are no longer used.
+    pub(crate) fn release_idle(&self, now: Instant) {
+        for session in &self.sessions {
+            session.release_if_idle(now);
+        }
+        for group in [&self.calls, &self.reads, &self.writes] {
+            group.release_idle(now);
+        }
     }
 
     /// Keeps a drive's status up to date until the drive is dropped.
@@ -203,7 +228,7 @@ impl PeerClient {
         let drives = self.monitored_drives();
         drives.iter().for_each(|drive| drive.on_poll_start());
         let poll = async {
-            let mut client = self.calls.client().await.ok()?;
+            let mut client = self.calls.first.client().await.ok()?;
             let response = client.list_drives(request).await;
             self.record_poll_error(response.as_ref().err());
             Some(response.ok()?.into_inner())
@@ -244,7 +269,9 @@ impl PeerClient {
 
     /// Sends the unpins and watermarks that no other request has carried.
     fn flush(&self) {
-        self.mux.flush();
+        for session in &self.sessions {
+            session.inspect(|session| session.flush());
+        }
         let drives = self.monitored_drives().into_iter();
         for drive in drives.filter(|drive| !drive.watermarks.is_empty()) {
             tokio::spawn(async move {
@@ -266,7 +293,8 @@ async fn poll_loop(node: Weak<PeerClient>) {
         let Some(node) = node.upgrade() else {
             return;
         };
-        let channels = node.shard_channels().chain([&node.calls]);
+        node.release_idle(started);
+        let channels = node.shard_channels().chain([&node.calls.first]);
         let changes = select_all(channels.map(|channel| Box::pin(channel.state_changed())));
         let poll_now = Arc::clone(&node.poll_now);
         let mut interrupted = pin!(async move {
@@ -275,7 +303,7 @@ async fn poll_loop(node: Weak<PeerClient>) {
                 () = poll_now.notified() => {}
             }
         });
-        if !node.calls.is_up() {
+        if !node.calls.first.is_up() {
             node.mark_drives_offline();
         }
         let is_waiting = known_digest.is_some();
@@ -293,7 +321,7 @@ async fn poll_loop(node: Weak<PeerClient>) {
             node.flush();
         } else {
             failures += 1;
-            if failures >= FAILED_POLLS_MAX || !node.calls.is_up() {
+            if failures >= FAILED_POLLS_MAX || !node.calls.first.is_up() {
                 node.mark_drives_offline();
             }
         }
@@ -323,26 +351,17 @@ mod tests {
     use super::*;
     use crate::credentials::CertificateAuthority;
     use crate::drive_tests::identity;
-    use crate::tests::{NODE_1, NODE_2, SEED, TestNode, stallable_proxy, start_node};
+    use crate::tests::{NODE_1, NODE_2, SEED, TestNode, stallable_proxy, start_node, wait_until};
 
     type ChannelSelector = fn(&mut PeerClient) -> &mut Channel;
     const SHARD_CHANNELS: [ChannelSelector; 2] =
-        [|node| &mut node.reads[0], |node| &mut node.writes[0]];
+        [|node| &mut node.reads.first, |node| &mut node.writes.first];
 
     /// A remote drive whose node is connected on all channels but one.
     struct StalledChannel {
         drive: Arc<DriveClient>,
         stalled: tokio::sync::watch::Sender<bool>,
         _server: TestNode,
-    }
-
-    async fn wait_until(condition: impl Fn() -> bool) {
-        let wait = async {
-            while !condition() {
-                sleep(Duration::from_millis(1)).await;
-            }
-        };
-        timeout(Duration::from_secs(20), wait).await.unwrap();
     }
 
     impl StalledChannel {
@@ -357,9 +376,17 @@ mod tests {
                 .unwrap()
                 .credentials(NODE_1)
                 .unwrap();
-            let mut node = Arc::into_inner(PeerClient::new(NODE_2, &server.address, &tls)).unwrap();
+            let mut node =
+                Arc::into_inner(PeerClient::new(NODE_2, &server.address, &tls, 1)).unwrap();
             let name = server_name(NODE_2);
-            *pick(&mut node) = Channel::new(Endpoint { address, name, tls }, TrafficClass::Shards);
+            let traffic = Arc::default();
+            let endpoint = Endpoint {
+                address,
+                name,
+                tls,
+                traffic,
+            };
+            *pick(&mut node) = Channel::new(endpoint, TrafficClass::Shards);
             let node = Arc::new(node);
             tokio::spawn(poll_loop(Arc::downgrade(&node)));
             let drive = DriveClient::new(
@@ -369,7 +396,8 @@ mod tests {
                 Arc::default(),
             );
             node.monitor_drive(&drive);
-            wait_until(|| node.calls.is_up() && node.shard_channels().any(Channel::is_up)).await;
+            wait_until(|| node.calls.first.is_up() && node.shard_channels().any(Channel::is_up))
+                .await;
             // Let the polls that the setup triggered finish.
             sleep(POLL_INTERVAL).await;
             *node.round_trip.lock() = None;

@@ -12,12 +12,14 @@ use proto::forward::{ForwardCall, ForwardResponse};
 use proto::mux_request::Op;
 use proto::mux_response::Outcome;
 use proto::{GossipMessage, Message, Method, ServiceMessage, admin, raft};
+use tokio::runtime::Handle;
 use tokio::time::{Instant, timeout};
 use tonic::{Code, Status};
 use types::NodeId;
 
 use crate::admissions::AdmittedDrives;
 use crate::channel::{Channel, MESSAGE_LEN_MAX, as_not_sent};
+use crate::channel_group::group_size;
 use crate::credentials::Credentials;
 use crate::drive_error::Interner;
 use crate::node_client::PeerClient;
@@ -107,10 +109,18 @@ impl Peers {
     pub fn set_nodes(&self, addresses: &BTreeMap<NodeId, String>) {
         let mut nodes = self.nodes.write();
         nodes.retain(|id, _| addresses.contains_key(id));
-        for (id, address) in addresses.iter().filter(|(id, _)| **id != self.local_node) {
+        let others = addresses.iter().filter(|(id, _)| **id != self.local_node);
+        // A known node keeps its size, because a drive must keep its session.
+        let size = || {
+            group_size(
+                Handle::current().metrics().num_workers(),
+                others.clone().count(),
+            )
+        };
+        for (id, address) in others.clone() {
             nodes
                 .entry(*id)
-                .or_insert_with(|| PeerClient::new(*id, address, &self.tls));
+                .or_insert_with(|| PeerClient::new(*id, address, &self.tls, size()));
         }
     }
 
@@ -148,7 +158,13 @@ impl Peers {
     ) -> Result<M::Response, CallError> {
         let request: admin::Request = request.into();
         let path = request.path();
-        let call = self.call_unary(to, |node| &node.calls, path, request.encode(), time_limit);
+        let call = self.call_unary(
+            to,
+            |node| &node.calls.first,
+            path,
+            request.encode(),
+            time_limit,
+        );
         let response = admin::Response::decode(path, call.await?).and_then(M::extract_response);
         response.ok_or_else(CallError::invalid_response)
     }
@@ -165,7 +181,7 @@ impl Peers {
         time_limit: Duration,
     ) -> Result<ForwardResponse, CallError> {
         let node = &self.check_call(to, call.encoded_len())?;
-        let parts = timeout(time_limit, node.call(Op::Forward(call))).await;
+        let parts = timeout(time_limit, node.forward_session().call(Op::Forward(call))).await;
         let parts = parts.map_err(|_| CallError::NoResponse(timeout_reason(node, time_limit)))?;
         match parts.map_err(|status| CallError::new(&status))?.pop() {
             Some(Outcome::Forward(response)) => Ok(*response),
@@ -217,7 +233,7 @@ impl Peers {
     /// Whether a node is connected and responded to the last status poll.
     pub fn is_reachable(&self, node: NodeId) -> bool {
         let node = self.client(node);
-        node.is_some_and(|node| node.calls.is_up() && node.round_trip.lock().is_some())
+        node.is_some_and(|node| node.calls.first.is_up() && node.round_trip.lock().is_some())
     }
 
     /// Whether a peer is connected at its last address, because its name does not resolve.
@@ -240,10 +256,7 @@ impl Peers {
     /// Returns the totals of the connections to other nodes.
     pub fn traffic(&self) -> Traffic {
         let nodes = self.nodes.read();
-        let channels = nodes
-            .values()
-            .flat_map(|peer| peer.shard_channels().chain([&peer.control, &peer.calls]));
-        channels.map(|channel| channel.traffic.read()).sum()
+        nodes.values().map(|peer| peer.traffic.read()).sum()
     }
 
     /// Returns the table of admitted drives. Any other remote drive is treated as offline.
@@ -258,7 +271,7 @@ impl Peers {
     pub fn drive(&self, node: NodeId, expected: Identity) -> Arc<RemoteDrive> {
         let known = self.client(node);
         // An unknown node gets an empty address, so its drives stay offline.
-        let node = known.unwrap_or_else(|| PeerClient::new(node, "", &self.tls));
+        let node = known.unwrap_or_else(|| PeerClient::new(node, "", &self.tls, 1));
         let interner = Arc::clone(&self.interner);
         let admissions = Arc::clone(&self.admissions);
         let inner = DriveClient::new(Arc::clone(&node), expected, interner, admissions);

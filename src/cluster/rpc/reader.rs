@@ -74,7 +74,7 @@ impl RemotePin {
             }),
             files: codec::encode_files(files),
         };
-        let session = drive.node.session();
+        let session = drive.session();
         let id = session.send_one_way(Op::Pin(request));
         Ok(Arc::new(Self {
             id: id.map_err(|status| drive.map_status(&status))?,

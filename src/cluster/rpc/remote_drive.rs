@@ -22,6 +22,7 @@ use types::DataId;
 use crate::admissions::{Admission, AdmittedDrives, EXPIRED};
 use crate::channel::{Channel, Client};
 use crate::drive_error::{Interner, status_to_error};
+use crate::mux_client::MuxSession;
 use crate::node_client::PeerClient;
 use crate::pages::{self, MALFORMED_RESPONSE};
 use crate::reader::RemoteReader;
@@ -49,6 +50,7 @@ pub struct RemoteDrive {
 pub(crate) struct DriveClient {
     pub(crate) node: Arc<PeerClient>,
     pub(crate) number: u16,
+    session_index: usize,
     pub(crate) interner: Arc<Interner>,
     admissions: Arc<AdmittedDrives>,
     cached: Mutex<CachedState>,
@@ -100,6 +102,7 @@ impl DriveClient {
     ) -> Arc<Self> {
         let reason = format!("node {} has not responded yet", node.address);
         Arc::new(Self {
+            session_index: node.session_index(expected.number),
             node,
             number: expected.number,
             interner,
@@ -180,8 +183,24 @@ impl DriveClient {
         status_to_error(status, &self.interner)
     }
 
+    /// Returns the session that carries all changes and pins of this drive.
+    ///
+    /// They rely on its order across slots: a commit carries the watermarks of other slots, and a
+    /// pin, which names no slot, must arrive before a later request that deletes its files.
+    pub(crate) fn session(&self) -> Arc<MuxSession> {
+        self.node.session(self.session_index)
+    }
+
     async fn call(&self, op: Op) -> Result<Vec<Outcome>, Error> {
-        let responses = self.node.call(op).await;
+        // A lookup that raises no fence needs no order. By slot, one message carries those for all
+        // drives of the node.
+        let session = match &op {
+            Op::Records(lookup) if lookup.raise_fence.is_none() => {
+                self.node.session(lookup.slot as usize)
+            }
+            _ => self.session(),
+        };
+        let responses = session.call(op).await;
         responses.map_err(|status| self.map_status(&status))
     }
 
@@ -246,7 +265,7 @@ impl DriveClient {
 
     async fn heal_watermarks(&self) -> Result<HealWatermarks, Error> {
         let target = self.target()?;
-        let mut client = self.client(&self.node.calls).await?;
+        let mut client = self.client(&self.node.calls.first).await?;
         let marks = client.get_heal_watermarks(target).await;
         let marks = marks.map_err(|status| self.map_status(&status))?;
         codec::decode_heal_watermarks(marks.into_inner()).ok_or(MALFORMED_RESPONSE)
@@ -254,7 +273,7 @@ impl DriveClient {
 
     async fn scan(&self, scan: Scan, above: Option<&HealWatermarks>) -> Result<ScanPage, Error> {
         let target = Some(self.target()?);
-        let mut client = self.client(&self.node.calls).await?;
+        let mut client = self.client(&self.node.calls.first).await?;
         let pages = client.scan(proto::ScanRequest {
             target,
             start: Bytes::copy_from_slice(&scan.start),

@@ -64,7 +64,7 @@ pub(crate) fn decode_begin(
 
 /// Returns the connection for a drive's next shard file.
 pub(crate) async fn write_connection(drive: &DriveClient) -> Result<Connection, Error> {
-    let connection = drive.node.next_write_channel().connection().await;
+    let connection = drive.node.write_connection().await;
     connection.map_err(|unsent: NotSent| Error::Offline(unsent.0))
 }
 

@@ -16,7 +16,7 @@ use proto::{GossipMessage, Message, admin, raft};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Notify, watch};
+use tokio::sync::{Notify, Semaphore, watch};
 use tokio::task::JoinHandle;
 use tokio_rustls::{TlsAcceptor, TlsConnector};
 use tonic::body::Body;
@@ -31,6 +31,7 @@ use crate::{
 
 pub(crate) const SEED: [u8; 32] = [7; 32];
 const TIMEOUT: Duration = Duration::from_secs(20);
+const CONNECTIONS_MAX: usize = 1000;
 
 pub(crate) const NODE_1: NodeId = NodeId::new(1);
 pub(crate) const NODE_2: NodeId = NodeId::new(2);
@@ -39,13 +40,30 @@ pub(crate) const NODE_2: NodeId = NodeId::new(2);
 pub(crate) struct TestNode {
     pub(crate) server: Arc<RpcServer>,
     pub(crate) address: String,
+    /// A connection needs a permit for its handshake, and keeps it.
+    pub(crate) connection_slots: Arc<Semaphore>,
     serving: JoinHandle<()>,
+}
+
+impl TestNode {
+    pub(crate) fn open_connections(&self) -> usize {
+        CONNECTIONS_MAX - self.connection_slots.available_permits()
+    }
 }
 
 impl Drop for TestNode {
     fn drop(&mut self) {
         self.serving.abort();
     }
+}
+
+pub(crate) async fn wait_until(mut condition: impl FnMut() -> bool) {
+    let wait = async {
+        while !condition() {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    };
+    tokio::time::timeout(TIMEOUT, wait).await.unwrap();
 }
 
 /// Starts node 2 with the CA derived from `seed`.
@@ -62,22 +80,32 @@ pub(crate) async fn start_node_at(seed: &[u8; 32], address: &str) -> TestNode {
     let address = listener.local_addr().unwrap().to_string();
     let server = RpcServer::new(NODE_2);
     let acceptor = TlsAcceptor::from(credentials.server());
-    let serving = tokio::spawn(accept(listener, acceptor, Arc::clone(&server)));
+    let connection_slots = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let slots = Arc::clone(&connection_slots);
+    let serving = tokio::spawn(accept(listener, acceptor, Arc::clone(&server), slots));
     TestNode {
         server,
         address,
+        connection_slots,
         serving,
     }
 }
 
-async fn accept(listener: TcpListener, acceptor: TlsAcceptor, server: Arc<RpcServer>) {
+async fn accept(
+    listener: TcpListener,
+    acceptor: TlsAcceptor,
+    server: Arc<RpcServer>,
+    slots: Arc<Semaphore>,
+) {
     // Dropping the set closes the connections.
     let mut connections = tokio::task::JoinSet::new();
     while let Ok((stream, _)) = listener.accept().await {
         stream.set_nodelay(true).unwrap();
         let acceptor = acceptor.clone();
         let server = Arc::clone(&server);
+        let slot = Arc::clone(&slots).acquire_owned();
         connections.spawn(async move {
+            let _slot = slot.await;
             if let Ok(stream) = acceptor.accept(crate::buffered_socket(stream)).await {
                 server.serve(stream).await;
             }
