@@ -3,6 +3,7 @@
 use std::future::{Future, ready};
 use std::pin::Pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use drive::{
@@ -15,6 +16,8 @@ use types::DataId;
 pub(crate) struct StubDrive {
     pub(crate) identity: Identity,
     pub(crate) frame: Bytes,
+    /// How long a lookup or the removal of a staged file blocks its thread.
+    pub(crate) request_time: Duration,
 }
 
 struct CountingStage(DataId, u64);
@@ -59,7 +62,12 @@ impl Drive for StubDrive {
         unsupported()
     }
     fn read_records(&self, _: RecordsRequest) -> DriveFuture<DriveRecords> {
-        unsupported()
+        std::thread::sleep(self.request_time);
+        Box::pin(ready(Ok(DriveRecords::new())))
+    }
+    fn unstage(&self, _: DataId) -> DriveFuture<()> {
+        std::thread::sleep(self.request_time);
+        Box::pin(ready(Ok(())))
     }
     fn scan(&self, _: Scan) -> DriveFuture<ScanPage> {
         unsupported()

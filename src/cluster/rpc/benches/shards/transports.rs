@@ -288,6 +288,7 @@ impl SarsenRpc {
         let memory = StubDrive {
             identity: identity.clone(),
             frame: frame.clone(),
+            request_time: Duration::ZERO,
         };
         server.attach_drive(0, Arc::new(memory));
         let listener = TcpListener::bind("127.0.0.1:0")
