@@ -15,8 +15,8 @@ Object names are encrypted. The cluster secret is read from SARSEN_CLUSTER_SECRE
 
 Exit code: 0 if all records are healthy and nothing is damaged, 1 otherwise, 2 for a usage error.
 
-Requires Python 3.11 and `cryptography`. Hashes about 500 MB/s with the `blake3` package, and under 1
-MB/s without.
+Requires Python 3.11 and `cryptography`. Verifies about 500 MB/s with the packages `anycrc` and `blake3`,
+and 1 to 10 MB/s without.
 """
 
 import argparse
@@ -38,6 +38,11 @@ try:
     from blake3 import blake3 as _fast_blake3
 except ImportError:
     _fast_blake3 = None
+
+try:
+    from anycrc import Model as _FastCrc
+except ImportError:
+    _FastCrc = None
 
 IV = (0x6A09E667, 0xBB67AE85, 0x3C6EF372, 0xA54FF53A, 0x510E527F, 0x9B05688C, 0x1F83D9AB, 0x5BE0CD19)
 CHUNK_START, CHUNK_END, PARENT, ROOT, KEYED, CONTEXT, MATERIAL = 1, 2, 4, 8, 16, 32, 64
@@ -122,7 +127,7 @@ def _crc_tables():
 CRC = _crc_tables()
 
 
-def crc64_nvme(data):
+def _slow_crc64_nvme(data):
     """CRC-64/NVME, eight bytes a step."""
     t0, t1, t2, t3, t4, t5, t6, t7 = CRC
     crc = 0xFFFFFFFFFFFFFFFF
@@ -144,9 +149,12 @@ def crc64_nvme(data):
     return crc ^ 0xFFFFFFFFFFFFFFFF
 
 
+crc64_nvme = _FastCrc("CRC64-NVME").calc if _FastCrc else _slow_crc64_nvme
+
+
 def self_test():
     """Checks the published test vectors, so that a bug here is not reported as damage."""
-    assert crc64_nvme(b"123456789") == 0xAE8B14860A799888
+    assert crc64_nvme(b"123456789") == _slow_crc64_nvme(b"123456789") == 0xAE8B14860A799888
     data = bytes(i % 251 for i in range(3073))
     key = list(struct.unpack("<8I", b"whats the Elvish word for friend"))
     assert _slow_blake3(b"", list(IV), 0).hex().startswith("af1349b9f5f9a1a6a0404dea36dcc949")
@@ -317,6 +325,7 @@ def find_secret(paths, variables=os.environ):
 # --- One drive ----------------------------------------------------------------------------------
 
 FORMAT_LEVEL = 9
+NEWEST_FORMAT_LEVEL = 10
 CHECKSUM_FIELD = b',\n  "checksum": "'
 DELETED_ENTRY = None
 OBJECT, MARKER, TOMBSTONE = 1, 2, 3
@@ -365,6 +374,7 @@ class Extent:
             fields.bytes(3)
             fields.bytes(fields.number(4))
         self.salt = fields.bytes(16) if flags & 2 else None
+        self.has_crc_frames = bool(flags & 4)
 
     def frames(self):
         """The stripe and the shard's length of every frame, in order."""
@@ -376,12 +386,18 @@ class Extent:
         """Returns whether `frames` are valid for the drive at `position`."""
         index = (position + self.rotation) % (self.k + self.m)
         material = deployment + self.data + struct.pack("<I", self.number)
-        part_key = derive_key("sarsen 2026-11-23 shard frames v1", material)
+        context = "sarsen shard frames v2" if self.has_crc_frames else "sarsen 2026-11-23 shard frames v1"
+        part_key = derive_key(context, material)
         offset = 0
         for stripe, length in self.frames():
             shard = frames[offset + 32 : offset + 32 + length]
             fields = struct.pack("<QIBBB", stripe, length, index, self.k, self.m)
-            if keyed_hash(keyed_hash(part_key, fields), shard) != frames[offset : offset + 32]:
+            if self.has_crc_frames:
+                crc = struct.pack("<Q", crc64_nvme(shard))
+                checksum = crc + keyed_hash(part_key, fields + crc)[:24]
+            else:
+                checksum = keyed_hash(keyed_hash(part_key, fields), shard)
+            if checksum != frames[offset : offset + 32]:
                 return False
             offset += 32 + length
         return offset == len(frames)
@@ -389,7 +405,7 @@ class Extent:
 
 def extents_of(tail):
     fields = FieldReader(tail)
-    if fields.number(1) != FORMAT_LEVEL:
+    if not FORMAT_LEVEL <= fields.number(1) <= NEWEST_FORMAT_LEVEL:
         raise Damaged("unknown metadata format")
     extents = []
     while not fields.done():

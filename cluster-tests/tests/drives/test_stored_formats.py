@@ -235,6 +235,27 @@ def test_copies_use_the_shards_of_their_source_only_at_level_10():
                 admin_request(server, "POST", "update/finalize")
 
 
+def test_parts_from_before_and_after_level_10_form_one_healable_object():
+    server = Server(variables=VARIABLES)
+    extract("level-9", server.home)
+    with server:
+        s3, pieces = server.client(), [LARGE["plain"] * 5, LARGE["plain"]]
+        upload = {"Bucket": "objects", "Key": "mixed"}
+        upload["UploadId"] = s3.create_multipart_upload(**upload, **MODES["sse-s3"])["UploadId"]
+        etags = [s3.upload_part(**upload, PartNumber=1, Body=pieces[0])["ETag"]]
+        assert json.loads((server.drives[0] / "sarsen.json").read_text())["level"] == 9
+        admin_request(server, "POST", "update/finalize")
+        etags.append(s3.upload_part(**upload, PartNumber=2, Body=pieces[1])["ETag"])
+        parts = [{"PartNumber": number, "ETag": etag} for number, etag in enumerate(etags, 1)]
+        s3.complete_multipart_upload(**upload, MultipartUpload={"Parts": parts})
+        server.stop()
+        wipe_drive(server.drives[0])
+        wait_healed(server.start())
+        assert server.client().get_object(Bucket="objects", Key="mixed")["Body"].read() == b"".join(pieces)
+        server.stop()
+        run_census(server)
+
+
 def test_large_settings_and_names_with_spaces_wait_for_level_10():
     server = Server(variables=VARIABLES)
     extract("level-9", server.home)

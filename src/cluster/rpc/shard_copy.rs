@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use drive::{Error, ShardCopy, StageRequest, StagedShard};
+use drive::{Error, FrameFormat, ShardCopy, StageRequest, StagedShard};
 use futures_util::stream::{self, Stream};
 use proto::copy_response::Outcome;
 use proto::{CopyRequest, CopyResponse};
@@ -39,6 +39,7 @@ pub(crate) async fn request(
         data_shards: count(source.geometry.data()),
         parity_shards: count(source.geometry.parity()),
         size: source.size,
+        has_crc_frames: source.format == FrameFormat::Crc64,
     };
     let call = async {
         let connection = write_connection(&drive).await?;
@@ -108,5 +109,10 @@ fn decode_source(message: &CopyRequest) -> Option<ShardCopy> {
         shard: byte(message.shard)?,
         geometry: Geometry::new(byte(message.data_shards)?, byte(message.parity_shards)?).ok()?,
         size: message.size,
+        format: if message.has_crc_frames {
+            FrameFormat::Crc64
+        } else {
+            FrameFormat::Blake3
+        },
     })
 }

@@ -64,6 +64,7 @@ pub use engine::{
     DamagePolicy, IndexRange, Limits, LocalDrive, Loss, MIN_DRIVE_BYTES, NEARLY_FULL_PERCENT,
     Options, RebuildState, Stats, UnreadableBlocks, used_percent,
 };
+pub use erasure::FrameFormat;
 pub use failpoint::Failpoints;
 pub use files::{
     BACKGROUND_WAIT_MAX, BootstrapFile, BufferPool, DriveFormat, FormatError, IoTime, MetadataDir,

@@ -1,7 +1,7 @@
 //! Copies a shard file of a single-part object under another data ID.
 
 use bytes::BytesMut;
-use erasure::{FRAME_HEADER_LEN, FrameId, Layout, ShardKey};
+use erasure::{FRAME_HEADER_LEN, FrameFormat, FrameId, Layout, ShardKey};
 use types::{DataId, DeploymentId, Geometry};
 
 use crate::api::{DriveFuture, Error, ShardRead, ShardReader, ShardStager, StagedShard};
@@ -24,6 +24,8 @@ pub struct ShardCopy {
     pub geometry: Geometry,
     /// The stored size of the object in bytes.
     pub size: u64,
+    /// The format of its frames, which the copy keeps.
+    pub format: FrameFormat,
 }
 
 impl ShardCopy {
@@ -42,7 +44,8 @@ impl ShardCopy {
     ) -> DriveFuture<StagedShard> {
         Box::pin(async move {
             let layout = Layout::new(self.geometry, self.size);
-            let [old, new] = [self.data, target].map(|data| ShardKey::new(deployment, data, 0));
+            let [old, new] =
+                [self.data, target].map(|data| ShardKey::new(self.format, deployment, data, 0));
             let mut stager = stager.await?;
             for (stripes, offset, len) in layout.windows(WINDOW_LEN) {
                 let read = source.read(ShardRead {
@@ -61,9 +64,8 @@ impl ShardCopy {
                         shard: self.shard,
                         geometry: self.geometry,
                     };
-                    let shard = old.read_frame(id, layout.shard_len(stripe), frame);
-                    let checksum = new.checksum(id, shard.ok_or(INVALID_FRAME)?);
-                    frame[..FRAME_HEADER_LEN].copy_from_slice(&checksum);
+                    let checksum = old.checksum_for(&new, id, layout.shard_len(stripe), frame);
+                    frame[..FRAME_HEADER_LEN].copy_from_slice(&checksum.ok_or(INVALID_FRAME)?);
                 }
                 stager.append(window.freeze()).await?;
                 // Neither a cached read nor a buffered write waits.

@@ -27,6 +27,7 @@
 //! ```
 
 mod codec;
+mod crc;
 mod error;
 mod frame;
 mod galois;
@@ -37,8 +38,9 @@ mod selftest;
 mod stripe;
 
 pub use codec::Codec;
+pub use crc::CrcChain;
 pub use error::Error;
-pub use frame::{FRAME_HEADER_LEN, FrameId, ShardKey};
+pub use frame::{FRAME_HEADER_LEN, FrameFormat, FrameId, ShardKey};
 pub use kernel::Kernel;
 pub use md5::Md5;
 pub use selftest::self_test;

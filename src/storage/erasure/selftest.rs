@@ -4,7 +4,7 @@ use types::{DataId, DeploymentId, Geometry};
 
 use crate::codec::Codec;
 use crate::error::Error;
-use crate::frame::{FrameId, ShardKey};
+use crate::frame::{FrameFormat, FrameId, ShardKey};
 use crate::kernel::Kernel;
 use crate::md5::Md5;
 
@@ -45,9 +45,19 @@ const PARITY_VECTORS: [(u8, u8, &str); 6] = [
     ),
 ];
 
-/// The frame hash of the first data shard, as the documentation of frames defines it.
-const EXPECTED_FRAME_HASH: &str =
-    "0038a4587448c7c17ddd63dfb97158556c398713b479ad58594a2e912e33c75c";
+/// The frame checksums of the first data shard, as the documentation of frames defines them.
+const FRAME_VECTORS: [(FrameFormat, &str, &str); 2] = [
+    (
+        FrameFormat::Blake3,
+        "blake3",
+        "0038a4587448c7c17ddd63dfb97158556c398713b479ad58594a2e912e33c75c",
+    ),
+    (
+        FrameFormat::Crc64,
+        "crc64",
+        "bc844fbc3ba7ba59b51c5ca166220326571ab5c7bed9e640d2dde1caea36cd78",
+    ),
+];
 
 /// The MD5 hash of the first data shard.
 const EXPECTED_MD5: u128 = 0xa280_41f5_0ff9_fc59_e1b4_9f7f_ca78_72db;
@@ -70,7 +80,9 @@ pub fn self_test() -> Result<(), Error> {
             check_code(&Codec::with_kernel(geometry, kernel), parity).map_err(failed)?;
         }
     }
-    check_frame()?;
+    for (format, kernel, expected) in FRAME_VECTORS {
+        check_frame(format, kernel, expected)?;
+    }
     check_md5()
 }
 
@@ -127,13 +139,11 @@ fn check_code(codec: &Codec, parity_hash: &str) -> Result<(), &'static str> {
     }
 }
 
-fn check_frame() -> Result<(), Error> {
-    let failed = |what| Error::SelfTest {
-        what,
-        kernel: "blake3",
-    };
+fn check_frame(format: FrameFormat, kernel: &'static str, expected: &str) -> Result<(), Error> {
+    let failed = |what| Error::SelfTest { what, kernel };
     let geometry = Geometry::new(2, 2).map_err(|_| failed("geometry"))?;
     let key = ShardKey::new(
+        format,
         DeploymentId::from_bytes([0x11; 16]),
         DataId::from_bytes([0x22; 16]),
         1,
@@ -145,7 +155,7 @@ fn check_frame() -> Result<(), Error> {
     };
     let shard = pattern(0);
     let checksum = key.checksum(id, &shard);
-    if blake3::Hash::from_bytes(checksum).to_hex().as_str() != EXPECTED_FRAME_HASH
+    if blake3::Hash::from_bytes(checksum).to_hex().as_str() != expected
         || !key.verify(id, &checksum, &shard)
     {
         return Err(failed("frame hash"));

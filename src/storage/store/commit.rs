@@ -97,13 +97,13 @@ impl ErasureSet {
             "commit does not hold the lock of its key"
         );
         let mut unsent = UnsentFiles::of_record(self, &payload.record);
-        self.check_format_level(&payload.record)?;
         let mut header = payload.record.header;
         let write_set = self.wait_until_committable(&header, payload.ready).await?;
         if header.created_seq == SequenceNumber::ZERO || matches!(source, EntrySource::Change(_)) {
-            // If the lease has ended, the sender passes the same file to the next leaseholder.
+            // If the lease has ended or the format level lags, the sender retries with the same file.
             unsent.keep();
         }
+        self.check_format_level(&payload.record)?;
         let keeps_old_seq = is_rule_disabled(ProtocolRule::RecommitWithNewSeq)
             && header.seq != SequenceNumber::ZERO;
         if header.seq.epoch != lease.epoch && !keeps_old_seq {

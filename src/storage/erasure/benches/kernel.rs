@@ -11,7 +11,7 @@ use std::env;
 use std::hint::black_box;
 use std::time::Instant;
 
-use erasure::{Codec, FrameId, Kernel, Md5, ShardKey};
+use erasure::{Codec, FrameFormat, FrameId, Kernel, Md5, ShardKey};
 use md5::Digest;
 use reed_solomon_erasure::galois_8::ReedSolomon;
 use types::{DataId, DeploymentId, Geometry};
@@ -125,6 +125,7 @@ fn bench_small_object() {
     });
     let key = || {
         ShardKey::new(
+            FrameFormat::Crc64,
             DeploymentId::from_bytes([1; 16]),
             DataId::from_bytes([2; 16]),
             1,

@@ -318,7 +318,7 @@ async fn rebuild_inline_frames(
     let missing = |shard: &usize| gathered.shards.get(*shard).is_some_and(Option::is_none);
     let lost: Vec<usize> = (0..set.len()).filter(missing).collect();
     let shards = gathered.reconstruct(set, extent, &lost)?;
-    let key = ShardKey::new(set.deployment, extent.data, u32::from(extent.number));
+    let key = extent.shard_key(set.deployment);
     let frame = |drive_index: usize| {
         let index = placement::shard_on(u16::from(extent.rotation), drive_index, set.len());
         let shard = shards.get(index)?.as_ref()?;

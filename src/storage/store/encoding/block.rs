@@ -4,7 +4,7 @@
 //! checksums are computed while it is still in the CPU cache.
 
 use bytes::Bytes;
-use erasure::{Codec, FRAME_HEADER_LEN, FrameId, ShardKey};
+use erasure::{Codec, CrcChain, FRAME_HEADER_LEN, FrameId, ShardKey};
 use types::Geometry;
 
 use crate::encoding::buffers::{ALIGNMENT, Buffer};
@@ -111,8 +111,14 @@ impl Block {
         self.filled == self.layout.len
     }
 
-    /// Computes the parity shards and frame checksums.
-    pub(crate) fn encode(mut self, codec: &Codec, key: &ShardKey, stripe: u64) -> EncodedBlock {
+    /// Computes the parity shards and frame checksums, and appends the data to `crc`.
+    pub(crate) fn encode(
+        mut self,
+        codec: &Codec,
+        key: &ShardKey,
+        stripe: u64,
+        crc: &mut CrcChain,
+    ) -> EncodedBlock {
         self.pad();
         let layout = self.layout;
         let geometry = layout.geometry;
@@ -137,7 +143,11 @@ impl Block {
                     shard: shard_index,
                     geometry,
                 };
-                header.copy_from_slice(&key.checksum(id, shard));
+                let data_len = layout.len.saturating_sub(index * layout.shard_len);
+                let data_len = data_len.min(layout.shard_len);
+                let (checksum, data_crc) = key.checksum_and_crc(id, shard, data_len);
+                header.copy_from_slice(&checksum);
+                crc.push(data_crc, data_len);
             }
         }
         EncodedBlock {
@@ -199,6 +209,7 @@ impl EncodedBlock {
 
 #[cfg(test)]
 mod tests {
+    use erasure::FrameFormat;
     use types::{DataId, DeploymentId};
 
     use super::*;
@@ -227,6 +238,7 @@ mod tests {
         let len = layout.len;
         let codec = Codec::new(geometry);
         let key = ShardKey::new(
+            FrameFormat::Crc64,
             DeploymentId::from_bytes([1; 16]),
             DataId::from_bytes([2; 16]),
             0,
@@ -239,7 +251,9 @@ mod tests {
             assert!(bytes.is_empty());
         }
         assert!(block.is_full());
-        let encoded = block.encode(&codec, &key, 9);
+        let mut crc = CrcChain::default();
+        let encoded = block.encode(&codec, &key, 9, &mut crc);
+        assert_eq!(crc.value(), crc_fast::crc64_nvme(body));
         assert_eq!(encoded.data().flatten().collect::<Vec<u8>>(), body);
         let shard_len = geometry.shard_len(len);
         let shards: Vec<Vec<u8>> = (0..geometry.drives())
@@ -268,11 +282,12 @@ mod tests {
         let buffer = Buffer::pooled(&pool, layout.buffer_len()).await.unwrap();
         let block = Block::new(buffer, layout);
         let key = ShardKey::new(
+            FrameFormat::Crc64,
             DeploymentId::from_bytes([1; 16]),
             DataId::from_bytes([2; 16]),
             0,
         );
-        let encoded = block.encode(&Codec::new(geometry), &key, 7);
+        let encoded = block.encode(&Codec::new(geometry), &key, 7, &mut CrcChain::default());
         for shard in 0..4 {
             let address = encoded.frame(shard).as_ptr().addr();
             assert_eq!(address % ALIGNMENT, 7 * 524_320 % ALIGNMENT, "{shard}");

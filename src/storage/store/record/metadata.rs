@@ -10,6 +10,7 @@
 use bytes::Bytes;
 use crypto::{EncryptedPart, EnvelopeContext, Salt, VersionMacTag};
 use drive::FormatLevel;
+use erasure::{FrameFormat, ShardKey};
 use types::{
     BucketId, ChangeTimes, DataId, DataLocation, DeploymentId, ForeignOrigin, Geometry,
     NanoTimestamp, ObjectKey, ObjectLock, Retention, RetentionMode, SequenceNumber, Timestamp,
@@ -123,6 +124,8 @@ pub struct Extent {
     pub rotation: u8,
     /// Whether the shards are inline or in files.
     pub data_location: DataLocation,
+    /// The format of its frames.
+    pub frame_format: FrameFormat,
     /// CRC-64/NVME of the bytes, checked on every full read.
     pub crc: u64,
     /// The digest of its ETag, as stored: the MD5 of the bytes, unless they are encrypted.
@@ -134,6 +137,11 @@ pub struct Extent {
 }
 
 impl Extent {
+    /// Returns the key that computes and verifies the checksums of this extent's frames.
+    pub(crate) fn shard_key(&self, deployment: DeploymentId) -> ShardKey {
+        ShardKey::new(self.frame_format, deployment, self.data, self.number.into())
+    }
+
     /// Returns the parameters needed to decrypt this extent.
     pub fn to_segment(&self) -> EncryptedPart {
         EncryptedPart {
@@ -251,15 +259,31 @@ fn section_level(tag: u8) -> FormatLevel {
     }
 }
 
+/// Returns the level that the cluster must have reached before frames of a format are stored.
+pub(crate) fn frame_level(format: FrameFormat) -> FormatLevel {
+    match format {
+        FrameFormat::Blake3 => FormatLevel::BASELINE,
+        FrameFormat::Crc64 => FormatLevel::V10,
+    }
+}
+
 /// Flags for the optional fields at the end of an extent.
 const HAS_CHECKSUM: u8 = 1;
 const HAS_SALT: u8 = 2;
+/// The flag of an extent with [`FrameFormat::Crc64`].
+const HAS_CRC_FRAMES: u8 = 4;
 
 impl ObjectMetadata {
     /// Encodes the metadata for storage in a record.
     pub fn encode(&self) -> Bytes {
         let mut out = Vec::with_capacity(192 + self.envelope.as_ref().map_or(0, Vec::len));
-        out.push(FormatLevel::BASELINE.0);
+        let formats = self.extents.iter().map(|extent| extent.frame_format);
+        out.push(
+            formats
+                .map(frame_level)
+                .fold(FormatLevel::BASELINE, Ord::max)
+                .0,
+        );
         for (tag, pairs) in [
             (HEADERS, &self.headers),
             (USER, &self.user),
@@ -498,7 +522,11 @@ fn put_extent(out: &mut Vec<u8>, extent: &Extent) {
     out.extend_from_slice(&extent.crc.to_le_bytes());
     out.extend_from_slice(&extent.md5);
     let flag = |is_set: bool, bit: u8| if is_set { bit } else { 0 };
-    out.push(flag(extent.checksum.is_some(), HAS_CHECKSUM) | flag(extent.salt.is_some(), HAS_SALT));
+    out.push(
+        flag(extent.checksum.is_some(), HAS_CHECKSUM)
+            | flag(extent.salt.is_some(), HAS_SALT)
+            | flag(extent.frame_format == FrameFormat::Crc64, HAS_CRC_FRAMES),
+    );
     if let Some(checksum) = &extent.checksum {
         put_checksum(out, checksum);
     }
@@ -644,7 +672,7 @@ impl<'a> Decoder<'a> {
         let crc = u64::from_le_bytes(self.array()?);
         let md5 = self.array()?;
         let has = self.byte()?;
-        if has & !(HAS_CHECKSUM | HAS_SALT) != 0 {
+        if has & !(HAS_CHECKSUM | HAS_SALT | HAS_CRC_FRAMES) != 0 {
             return Err(Corrupt);
         }
         let has = |bit: u8| has & bit != 0;
@@ -657,6 +685,11 @@ impl<'a> Decoder<'a> {
             geometry,
             rotation,
             data_location,
+            frame_format: if has(HAS_CRC_FRAMES) {
+                FrameFormat::Crc64
+            } else {
+                FrameFormat::Blake3
+            },
             crc,
             md5,
             checksum,
@@ -690,6 +723,7 @@ mod tests {
                 geometry: Geometry::new(2, 2).unwrap(),
                 rotation: 3,
                 data_location: DataLocation::File,
+                frame_format: FrameFormat::Blake3,
                 crc: 42,
                 md5: [1; 16],
                 checksum: Some(checksum),
@@ -716,6 +750,28 @@ mod tests {
     fn metadata_round_trips() {
         for metadata in [ObjectMetadata::default(), sample()] {
             assert_eq!(ObjectMetadata::decode(&metadata.encode()), Ok(metadata));
+        }
+    }
+
+    #[test]
+    fn one_extent_with_crc_frames_raises_the_level() {
+        let old = Extent {
+            checksum: None,
+            salt: None,
+            ..sample().extents.remove(0)
+        };
+        let new = Extent {
+            frame_format: FrameFormat::Crc64,
+            ..old.clone()
+        };
+        for (last, level, flags) in [(&old, 9, 0), (&new, 10, 4)] {
+            let metadata = ObjectMetadata {
+                extents: vec![old.clone(), last.clone()],
+                ..ObjectMetadata::default()
+            };
+            let bytes = metadata.encode();
+            assert_eq!((bytes[0], bytes[bytes.len() - 1]), (level, flags));
+            assert_eq!(ObjectMetadata::decode(&bytes), Ok(metadata));
         }
     }
 

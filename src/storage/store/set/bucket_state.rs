@@ -4,16 +4,21 @@
 //! paused or partitioned.
 
 use drive::{FormatLevel, KeySpace, Record, RecordKey};
+use erasure::FrameFormat;
 use types::{BucketId, Epoch, ObjectLockConfig, Timestamp};
 
 use crate::error::{Cause, Error};
 use crate::protocol::write::Versioning;
 use crate::record::location::KeyLocation;
+use crate::record::metadata::frame_level;
 use crate::set::leaseholder::Lease;
 use crate::set::namespace::Namespace;
 
 /// The error for a change whose bucket was deleted while it was in progress.
 const BUCKET_DELETED: Error = Error::Unavailable(Cause::BucketDeleted);
+
+/// The error for a record above this node's view of the cluster's format level.
+pub(crate) const LEVEL_TOO_LOW: Error = Error::Unavailable(Cause::FormatLevelTooLow);
 
 /// Provides the current state of buckets, and the cluster's format level.
 pub trait BucketStateSource: Send + Sync + 'static {
@@ -54,9 +59,18 @@ impl Namespace {
     pub(crate) fn check_format_level(&self, record: &Record) -> Result<(), Error> {
         let level = record.format_level();
         if level > FormatLevel::BASELINE && level > self.services.bucket_state.format_level() {
-            return Err(Error::Unavailable(Cause::FormatLevelTooLow));
+            return Err(LEVEL_TOO_LOW);
         }
         Ok(())
+    }
+
+    /// Returns the format of new frames: the newest that every node of the cluster can read.
+    pub(crate) fn frame_format(&self) -> FrameFormat {
+        if self.services.bucket_state.format_level() >= frame_level(FrameFormat::Crc64) {
+            FrameFormat::Crc64
+        } else {
+            FrameFormat::Blake3
+        }
     }
 
     /// Returns whether a key's bucket may have lost its versioning and object lock settings.

@@ -77,6 +77,7 @@ mod tests {
             geometry: Geometry::new(2, 2).unwrap(),
             rotation: 0,
             data_location: DataLocation::File,
+            frame_format: erasure::FrameFormat::Crc64,
             crc: crc_fast::checksum(CrcAlgorithm::Crc64Nvme, b"abcdef"),
             md5: [0; 16],
             checksum: None,

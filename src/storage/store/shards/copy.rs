@@ -61,6 +61,7 @@ impl ErasureSet {
                 shard,
                 geometry,
                 size: original.size,
+                format: original.frame_format,
             };
             let on_node = stays_on_node(shard.into(), rotation);
             let copy = self.copy_shard(copy, [from, to], on_node, data, loc);

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use drive::{InlineFrames, RecordKey};
-use erasure::{FRAME_HEADER_LEN, FrameId, ShardKey};
+use erasure::{FRAME_HEADER_LEN, FrameId};
 use futures_util::StreamExt;
 use quorum::ShardHealth;
 use types::{RecordHeader, Slot};
@@ -28,7 +28,7 @@ pub(crate) fn verify_frames(
     frames: &[Option<Bytes>],
     shards: &mut [Option<Bytes>],
 ) -> bool {
-    let key = ShardKey::new(set.deployment, extent.data, u32::from(extent.number));
+    let key = extent.shard_key(set.deployment);
     let len = usize::try_from(extent.size).unwrap_or(usize::MAX);
     let shard_len = extent.geometry.shard_len(len);
     let mut saw_corruption = false;

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drive::{RecordKey, ShardStager};
-use erasure::{Layout, ShardKey};
+use erasure::{CrcChain, Layout, ShardKey};
 use quorum::DriveMask;
 use tokio::time::{Instant, timeout_at};
 use types::{DataId, DataLocation, Geometry, RecordHeader, RecordKind, StorageClass};
 
 use crate::encoding::block::{Block, BlockLayout, EncodedBlock};
 use crate::encoding::buffers::Buffer;
-use crate::encoding::digest::{Digests, md5_of};
+use crate::encoding::digest::{BodyDigest, md5_of};
 use crate::error::{Cause, Error};
 use crate::protocol::write::{INLINE_MAX, StagedData, inline_limit};
 use crate::record::data_ids::DataIdGenerator;
@@ -72,12 +72,13 @@ impl ErasureSet {
             geometry,
             rotation: loc.rotation(geometry),
             data_location: DataLocation::None,
+            frame_format: self.frame_format(),
             crc: 0,
             md5: [0; 16],
             checksum: None,
             salt: body.salt(),
         };
-        let key = ShardKey::new(self.deployment, data, u32::from(loc.part));
+        let key = extent.shard_key(self.deployment);
         let (frames, ready) = if size == 0 {
             expect_end(body, 0, 0).await?;
             extent.md5 = md5_of(&[]);
@@ -148,16 +149,14 @@ impl ErasureSet {
             });
         }
         expect_end(body, size, size).await?;
-        let encoded = block.encode(&self.codec(geometry), key, 0);
-        let chunks: Vec<Bytes> = encoded.data().collect();
-        let (md5, crc) = if size <= INLINE_MAX && body.known_md5().is_none() {
-            Digests::compute(&chunks, body.take_md5_input().as_deref())
-        } else {
-            let mut digests = Digests::new(&self.md5, body.known_md5());
-            digests.update(chunks, body.take_md5_input()).await?;
-            digests.finish().await?
-        };
-        Ok((encoded, md5, crc))
+        let mut crc = CrcChain::default();
+        let encoded = block.encode(&self.codec(geometry), key, 0, &mut crc);
+        let mut digest = BodyDigest::new(&self.md5, body.known_md5(), size <= INLINE_MAX);
+        let md5_input = body.take_md5_input();
+        digest
+            .update(md5_input.unwrap_or_else(|| encoded.data().collect()))
+            .await?;
+        Ok((encoded, digest.finish().await?, crc.value()))
     }
 
     async fn stage_files(
@@ -172,7 +171,8 @@ impl ErasureSet {
         let layout = Layout::new(geometry, extent.size);
         let codec = self.codec(geometry);
         let mut writers = ShardWriters::open(self, loc, extent, class).await?;
-        let mut digests = Digests::new(&self.md5, body.known_md5());
+        let mut digest = BodyDigest::new(&self.md5, body.known_md5(), false);
+        let mut crc = CrcChain::default();
         let mut remainder = Bytes::new();
         let mut slow = false;
         for stripe in 0..layout.stripes() {
@@ -190,9 +190,10 @@ impl ErasureSet {
             slow = started.elapsed() >= SLOW_BLOCK_THRESHOLD;
             // Encode on this thread: the block is in this core's cache, and a handoff would cost
             // more than the encoding.
-            let encoded = block.encode(&codec, key, stripe);
-            digests
-                .update(encoded.data().collect(), body.take_md5_input())
+            let encoded = block.encode(&codec, key, stripe, &mut crc);
+            let md5_input = body.take_md5_input();
+            digest
+                .update(md5_input.unwrap_or_else(|| encoded.data().collect()))
                 .await?;
             writers.append(encoded).await?;
         }
@@ -204,13 +205,13 @@ impl ErasureSet {
             });
         }
         expect_end(body, extent.size, extent.size).await?;
-        let (ready, digests) = tokio::join!(writers.finish(extent.data), digests.finish());
-        let (md5, crc) = digests?;
+        let (ready, md5) = tokio::join!(writers.finish(extent.data), digest.finish());
+        let md5 = md5?;
         let ready = ready?;
         if ready.len() < self.shard_quorum(geometry, class) {
             self.exclude(DriveMask::all(self.len()).without(ready), class);
         }
-        Ok((ready, md5, crc))
+        Ok((ready, md5, crc.value()))
     }
 
     /// Returns the inline frame for each drive of the set.

@@ -5,7 +5,7 @@ use std::sync::{Arc, OnceLock};
 
 use bytes::Bytes;
 use drive::RecordKey;
-use erasure::{BLOCK_LEN, Layout, ShardKey, StripeSpan};
+use erasure::{BLOCK_LEN, Layout, StripeSpan};
 use futures_util::stream::{self, Stream, StreamExt, TryStreamExt};
 use parking_lot::Mutex;
 use tracing::Instrument;
@@ -82,7 +82,7 @@ impl ErasureSet {
             geometry: extent.geometry,
             rotation: extent.rotation,
             layout: Layout::new(extent.geometry, extent.size),
-            key: ShardKey::new(self.deployment, extent.data, u32::from(extent.number)),
+            key: extent.shard_key(self.deployment),
         }
     }
 }

@@ -25,6 +25,7 @@ use crate::protocol::transport::ForwardError;
 use crate::protocol::write::PutOutput;
 use crate::record::location::{KeyLocation, UploadLocation, locate_record};
 use crate::set::ErasureSet;
+use crate::set::bucket_state::LEVEL_TOO_LOW;
 use crate::set::leaseholder::{NOT_LEASEHOLDER, is_lease_error};
 use crate::store::Store;
 use crate::store::drain::BucketWriteGuard;
@@ -200,7 +201,9 @@ impl RetryDeadline {
 
     /// Returns whether to retry after `response`, and sleeps first if so.
     async fn wait_for_retry(&self, response: &ForwardResult) -> bool {
-        let not_sequenced = response.as_ref().err().is_some_and(is_lease_error);
+        // The sender can apply a new format level before the leaseholder does.
+        let is_transient = |error| is_lease_error(error) || *error == LEVEL_TOO_LOW;
+        let not_sequenced = response.as_ref().err().is_some_and(is_transient);
         let retry = not_sequenced && Instant::now() < self.0;
         if retry {
             sleep(RETRY_DELAY).await;

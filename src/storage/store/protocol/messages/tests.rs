@@ -99,6 +99,8 @@ fn arb_extent() -> impl Strategy<Value = Extent> {
         geometry: Geometry::new(data, parity.min(data)).unwrap(),
         rotation: data,
         data_location: DataLocation::File,
+        frame_format: [drive::FrameFormat::Blake3, drive::FrameFormat::Crc64]
+            [usize::from(id[0] % 2)],
         crc: size ^ 5,
         md5: id,
         checksum: sum.map(checksum),

@@ -70,7 +70,7 @@ async fn copy_with(
     }
 }
 
-async fn copy(store: &Store, source: &StoredVersion, name: &str) -> Result<(), Error> {
+pub(crate) async fn copy(store: &Store, source: &StoredVersion, name: &str) -> Result<(), Error> {
     copy_with(store, source, name, Versioning::Off).await
 }
 
@@ -86,7 +86,7 @@ async fn is_copy(store: &Store, name: &str) -> bool {
 }
 
 /// Verifies every frame of a key, and returns how many replicas had to be repaired.
-async fn heal(store: &Store, name: &str) -> u64 {
+pub(crate) async fn heal(store: &Store, name: &str) -> u64 {
     let name = key(name);
     let report = store.healer().heal(bucket(), &name, HealDepth::Shards);
     let report = report.await.unwrap();

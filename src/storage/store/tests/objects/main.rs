@@ -17,6 +17,7 @@ mod fencing;
 mod fixture;
 mod foreign;
 mod format_level;
+mod frame_formats;
 mod heal_scan;
 mod heal_yield;
 mod index_cost;

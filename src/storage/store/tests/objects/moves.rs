@@ -280,6 +280,22 @@ async fn transfer_limits_its_keys_in_flight_by_their_size() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn move_copies_frames_of_both_formats() {
+    let mut cluster = Cluster::new(2, 0);
+    let bytes = content(LARGE, 1);
+    put(&cluster.store, "old", &bytes).await;
+    cluster.restart(crate::width::finalized_services());
+    put(&cluster.store, "new", &bytes).await;
+    let transfer = cluster.copy(&["new", "old"]).await;
+    cluster.switch(transfer).await;
+    cluster.purge().await;
+    assert_eq!(cluster.source().files(), []);
+    for name in ["old", "new"] {
+        assert_eq!(get(&cluster.store, name).await.as_ref(), Ok(&bytes));
+    }
+}
+
+#[tokio::test(start_paused = true)]
 async fn changes_during_a_copy_reach_the_target() {
     for (data, parity) in [(1, 0), (2, 0), (2, 2)] {
         let mut cluster = Cluster::new(data, parity);

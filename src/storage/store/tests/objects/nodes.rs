@@ -43,10 +43,10 @@ impl Nodes {
         })
     }
 
-    fn with_services(
+    pub(crate) fn with_services(
         data: u8,
         parity: u8,
-        services: impl Fn(&Arc<Network>) -> StoreServices,
+        mut services: impl FnMut(&Arc<Network>) -> StoreServices,
     ) -> Self {
         let fixture = Fixture::new(data, parity);
         let network = Network::new();
