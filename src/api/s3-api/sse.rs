@@ -5,7 +5,6 @@
 
 mod body;
 mod decrypt;
-mod plaintext;
 pub(crate) mod replication;
 
 use std::sync::Arc;

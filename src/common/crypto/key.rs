@@ -141,6 +141,33 @@ impl Cipher {
         tag.as_ref().try_into().expect("a tag has 16 bytes")
     }
 
+    /// Encrypts `plaintext` into `ciphertext`, which must be as long, without associated data. Returns
+    /// the tag. `nonce` must be unique for this key.
+    pub(crate) fn encrypt_into(
+        &self,
+        nonce: [u8; 12],
+        plaintext: &[u8],
+        ciphertext: &mut [u8],
+    ) -> [u8; TAG_LEN] {
+        #[cfg(feature = "recorder")]
+        crate::recorder::record(&self.fingerprint, &nonce);
+        let nonce = Nonce::assume_unique_for_key(nonce);
+        let mut tag = [0; TAG_LEN];
+        let sealed = with_stack_wipe(|| {
+            let cipher = &self.cipher;
+            cipher.seal_out_of_place_scatter(
+                nonce,
+                Aad::empty(),
+                plaintext,
+                ciphertext,
+                &[],
+                &mut tag,
+            )
+        });
+        sealed.expect("both buffers have the same length, below 64 GiB");
+        tag
+    }
+
     /// Decrypts `buffer` in place.
     ///
     /// # Errors

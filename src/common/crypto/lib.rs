@@ -38,8 +38,8 @@ pub use keystream::Keystream;
 #[cfg(feature = "recorder")]
 pub use recorder::{detect_nonce_reuse, recorded_nonce_count};
 pub use stream::{
-    ChunkBatch, EncryptedPart, StreamDecryptor, StreamEncryptor, ciphertext_len, ciphertext_range,
-    plaintext_len,
+    ChunkBatch, EncryptedPart, PlainChunk, StreamDecryptor, StreamEncryptor, ciphertext_len,
+    ciphertext_range, plaintext_len,
 };
 pub use version_mac::{VersionMac, VersionMacTag};
 

@@ -132,11 +132,12 @@ impl ChunkCursor {
     }
 }
 
-/// Encrypts one part incrementally.
+/// Divides one part into chunks, which can be encrypted in any order and on any thread.
 pub struct StreamEncryptor {
-    /// `None` after the last chunk, so that the key and buffer are wiped while still in the CPU
-    /// cache rather than after the commit.
+    /// `None` after the last chunk, so that the key is wiped while still in the CPU cache rather than
+    /// after the commit.
     cursor: Option<ChunkCursor>,
+    /// Holds an incomplete chunk between calls.
     chunk: BytesMut,
 }
 
@@ -149,31 +150,74 @@ impl StreamEncryptor {
         }
     }
 
-    /// Consumes up to one chunk from the front of `input`, and returns the encrypted chunk once it
-    /// is complete.
+    /// Consumes up to one chunk from the front of `input`, and returns the chunk once it is
+    /// complete. Only a chunk that is split between inputs is copied.
     ///
     /// # Errors
     ///
     /// [`CryptoError`] if the input exceeds the part's declared size.
-    pub fn update(&mut self, input: &mut Bytes) -> Result<Option<Bytes>, CryptoError> {
-        let Some(cursor) = &mut self.cursor else {
-            return input.is_empty().then_some(None).ok_or(CryptoError);
-        };
-        // Reserve space for the tag too, to avoid a reallocation.
-        let needed = cursor.len() + TAG_LEN - self.chunk.len();
-        self.chunk.reserve(needed);
-        if !fill(&mut self.chunk, input, cursor.len()) {
+    pub fn update(&mut self, input: &mut Bytes) -> Result<Option<PlainChunk>, CryptoError> {
+        if input.is_empty() {
             return Ok(None);
         }
-        let nonce = cursor.nonce()?;
-        let tag = cursor.cipher.encrypt(nonce, &[], &mut self.chunk);
-        self.chunk.extend_from_slice(&tag);
+        let cursor = self.cursor.as_mut().ok_or(CryptoError)?;
+        let plaintext = if self.chunk.is_empty() && input.len() >= cursor.len() {
+            input.split_to(cursor.len())
+        } else {
+            self.chunk.reserve(cursor.len() - self.chunk.len());
+            if !fill(&mut self.chunk, input, cursor.len()) {
+                return Ok(None);
+            }
+            std::mem::take(&mut self.chunk).freeze()
+        };
+        let chunk = PlainChunk {
+            cipher: Arc::clone(&cursor.cipher),
+            nonce: cursor.nonce()?,
+            plaintext,
+        };
         cursor.next_index += 1;
-        if cursor.range().is_empty() {
-            self.cursor = None;
-            return Ok(Some(std::mem::take(&mut self.chunk).freeze()));
-        }
-        Ok(Some(self.chunk.split().freeze()))
+        self.cursor.take_if(|cursor| cursor.range().is_empty());
+        Ok(Some(chunk))
+    }
+}
+
+/// A chunk that is ready to be encrypted. That consumes it, so its nonce is used only once.
+pub struct PlainChunk {
+    cipher: Arc<Cipher>,
+    nonce: [u8; 12],
+    plaintext: Bytes,
+}
+
+impl PlainChunk {
+    /// Returns the plaintext.
+    pub fn plaintext(&self) -> &Bytes {
+        &self.plaintext
+    }
+
+    /// Returns the length of the ciphertext with its tag.
+    pub fn encrypted_len(&self) -> usize {
+        self.plaintext.len() + TAG_LEN
+    }
+
+    /// Writes the ciphertext and its tag to `output`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `output` has another length than [`Self::encrypted_len`].
+    pub fn encrypt_into(self, output: &mut [u8]) {
+        let (ciphertext, tag) = output.split_at_mut(self.plaintext.len());
+        tag.copy_from_slice(
+            &self
+                .cipher
+                .encrypt_into(self.nonce, &self.plaintext, ciphertext),
+        );
+    }
+
+    /// Returns the ciphertext and its tag.
+    pub fn encrypt(self) -> Bytes {
+        let mut output = vec![0; self.encrypted_len()];
+        self.encrypt_into(&mut output);
+        output.into()
     }
 }
 
@@ -372,7 +416,8 @@ mod tests {
             for input in part_data.chunks(input_len) {
                 let mut input = Bytes::copy_from_slice(input);
                 while !input.is_empty() {
-                    encrypted.extend(encryptor.update(&mut input).unwrap().into_iter().flatten());
+                    let chunk = encryptor.update(&mut input).unwrap();
+                    encrypted.extend(chunk.into_iter().flat_map(PlainChunk::encrypt));
                 }
             }
         }
@@ -521,6 +566,6 @@ mod tests {
         let mut encryptor = StreamEncryptor::new(&key(), &parts[0]);
         let mut input = Bytes::from_static(b"abc");
         assert!(encryptor.update(&mut input).unwrap().is_some());
-        assert_eq!(encryptor.update(&mut input), Err(CryptoError));
+        assert_eq!(encryptor.update(&mut input).err(), Some(CryptoError));
     }
 }

@@ -77,6 +77,7 @@ struct State {
     reads: u64,
     shard_reads: u64,
     shard_bytes_read: usize,
+    append_lens: Vec<usize>,
     inline_bytes_read: usize,
     scanned_records: u64,
     longest_response: usize,
@@ -104,6 +105,7 @@ impl MemoryDrive {
             reads: 0,
             shard_reads: 0,
             shard_bytes_read: 0,
+            append_lens: Vec::new(),
             inline_bytes_read: 0,
             scanned_records: 0,
             longest_response: 0,
@@ -244,6 +246,11 @@ impl MemoryDrive {
     /// Returns how many bytes those reads have requested.
     pub fn shard_bytes_read(&self) -> usize {
         self.state.lock().shard_bytes_read
+    }
+
+    /// Returns the length of each append to a staged file so far.
+    pub fn append_lens(&self) -> Vec<usize> {
+        self.state.lock().append_lens.clone()
     }
 
     /// Returns the number of records that scans have returned so far.
@@ -627,6 +634,7 @@ impl ShardStager for MemoryShardStager {
         frames: Bytes,
     ) -> Pin<Box<dyn Future<Output = Result<(), Error>> + Send + '_>> {
         self.bytes.extend_from_slice(&frames);
+        self.drive.state.lock().append_lens.push(frames.len());
         let incarnation = self.incarnation;
         self.drive
             .execute(move |state| state.check_staging(incarnation))

@@ -90,19 +90,26 @@ impl UploadPool {
     ///
     /// Fails if `len` exceeds the pool, or the system is out of memory.
     pub async fn acquire(&self, len: usize) -> io::Result<UploadBuffer> {
-        let units = len.saturating_sub(SLACK_LEN).div_ceil(UNIT_LEN).max(1);
-        let count = u32::try_from(units).ok().filter(|_| units <= self.0.units);
-        let count = count.ok_or(io::ErrorKind::OutOfMemory)?;
+        let count = self.units_for(len).ok_or(io::ErrorKind::OutOfMemory)?;
         let permit = Arc::clone(&self.0.available).acquire_many_owned(count);
         self.allocate(len, permit.await.map_err(io::Error::other)?, None)
     }
 
-    /// Returns a buffer of [`UNIT_LEN`] bytes for a caller that can do without one, unless the pool
-    /// is short of memory.
-    pub(crate) fn try_acquire_optional(&self) -> Option<UploadBuffer> {
-        let optional = Arc::clone(&self.0.optional).try_acquire_owned().ok()?;
-        let permit = Arc::clone(&self.0.available).try_acquire_owned().ok()?;
-        self.allocate(UNIT_LEN, permit, Some(optional)).ok()
+    /// Returns a buffer of `len` bytes for a caller that can do without one, unless the pool is short
+    /// of memory.
+    pub fn try_acquire_optional(&self, len: usize) -> Option<UploadBuffer> {
+        let count = self.units_for(len)?;
+        let take =
+            |permits: &Arc<Semaphore>| Arc::clone(permits).try_acquire_many_owned(count).ok();
+        let optional = take(&self.0.optional)?;
+        self.allocate(len, take(&self.0.available)?, Some(optional))
+            .ok()
+    }
+
+    /// Returns the units of a buffer of `len` bytes, or `None` if it exceeds the pool.
+    fn units_for(&self, len: usize) -> Option<u32> {
+        let units = len.saturating_sub(SLACK_LEN).div_ceil(UNIT_LEN).max(1);
+        u32::try_from(units).ok().filter(|_| units <= self.0.units)
     }
 
     fn allocate(
@@ -234,7 +241,7 @@ mod tests {
                 assert!(pool.used() + (idle_units(&pool) * UNIT_LEN) as u64 <= pool.capacity());
             }
             assert!(held[0].is_pool_exhausted());
-            assert!(pool.try_acquire_optional().is_none());
+            assert!(pool.try_acquire_optional(1).is_none());
             let mut waiting = pin!(pool.acquire(1));
             let mut context = Context::from_waker(Waker::noop());
             assert!(waiting.as_mut().poll(&mut context).is_pending());
@@ -247,7 +254,7 @@ mod tests {
     #[tokio::test]
     async fn optional_buffers_leave_room_for_the_largest_block() {
         let pool = UploadPool::new(0);
-        let held: Vec<_> = std::iter::from_fn(|| pool.try_acquire_optional()).collect();
+        let held: Vec<_> = std::iter::from_fn(|| pool.try_acquire_optional(1)).collect();
         assert_eq!(held.len(), 5);
         pool.acquire(2 * UNIT_LEN + SLACK_LEN).await.unwrap();
     }

@@ -4,3 +4,4 @@ pub(crate) mod block;
 pub(crate) mod buffers;
 pub(crate) mod digest;
 pub(crate) mod md5;
+pub(crate) mod parallel;

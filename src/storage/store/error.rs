@@ -162,8 +162,8 @@ pub enum Cause {
     /// A data ID could not be generated.
     #[error("the system's random number generator failed")]
     RandomSourceFailed,
-    /// The hashing task ended without a result.
-    #[error("failed to compute the MD5 of the body")]
+    /// The thread that hashed or encoded the body ended without a result.
+    #[error("failed to hash or encode the body")]
     HashFailed,
     /// The leaseholder could not decode the request. It was not sequenced.
     #[error("the node that coordinates this key does not support the operation; upgrade all nodes")]

@@ -1,4 +1,4 @@
-//! Runs the steps of one download in parallel while cores are idle.
+//! Runs the steps of one transfer in parallel while cores are idle.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -28,7 +28,7 @@ pub struct IdleCores {
 }
 
 /// Counts a core as busy until it is dropped.
-struct Core(Arc<AtomicUsize>);
+pub(crate) struct Core(Arc<AtomicUsize>);
 
 impl Drop for Core {
     fn drop(&mut self) {
@@ -86,15 +86,27 @@ impl IdleCores {
         })
     }
 
-    /// Claims a core, if another one then remains idle for new requests.
-    fn claim(&self) -> Option<(Core, OwnedSemaphorePermit)> {
+    /// Returns whether a core can be taken while another one remains idle for new requests.
+    pub(crate) fn has_spare(&self) -> bool {
         let metrics = Handle::current().metrics();
         let is_parked = |worker: &usize| metrics.worker_park_unpark_count(*worker) % 2 == 1;
         let mut parked = (0..metrics.num_workers()).filter(is_parked);
-        parked.nth(self.running.load(Ordering::Relaxed) + 1)?;
-        let permit = Arc::clone(&self.jobs).try_acquire_owned().ok()?;
+        parked
+            .nth(self.running.load(Ordering::Relaxed) + 1)
+            .is_some()
+    }
+
+    /// Counts a core as busy, even if none is spare.
+    pub(crate) fn occupy(&self) -> Core {
         self.running.fetch_add(1, Ordering::Relaxed);
-        Some((Core(Arc::clone(&self.running)), permit))
+        Core(Arc::clone(&self.running))
+    }
+
+    /// Claims a spare core for one job.
+    fn claim(&self) -> Option<(Core, OwnedSemaphorePermit)> {
+        let jobs = self.has_spare().then(|| Arc::clone(&self.jobs))?;
+        let permit = jobs.try_acquire_owned().ok()?;
+        Some((self.occupy(), permit))
     }
 }
 

@@ -3,6 +3,7 @@
 //! The submodules stage the shards of a write or a copy, read inline shards and stream whole versions.
 
 pub(crate) mod body;
+mod body_reader;
 mod content_check;
 mod copy;
 pub(crate) mod inline;

@@ -35,6 +35,7 @@ use crate::store::layouts::{AppliedLayout, start_namespace};
 use crate::counters::Counters;
 use crate::encoding::buffers::InlineBudget;
 use crate::encoding::md5::Md5Pool;
+use crate::encoding::parallel::HandoffBudget;
 use crate::error::{Error, WriteError};
 use crate::list::versions::{VersionsPage, VersionsRequest, list_versions};
 use crate::list::{ListPage, ListRequest, list};
@@ -127,6 +128,7 @@ impl Store {
             downloads: Arc::new(Downloads::new(services.upload_pool.capacity())),
             inline_budget: InlineBudget::new(services.inline_memory),
             md5: Arc::new(Md5Pool::new()),
+            handoff_budget: HandoffBudget::new(services.upload_pool.capacity() / 4),
             counters: Arc::default(),
             services: Arc::new(services),
         };

@@ -1,14 +1,16 @@
-//! Encrypts a body as it streams to the store, and renews its envelope if keys rotate meanwhile.
+//! Has the store encrypt a body, and renews its envelope if keys rotate meanwhile.
 
 use bytes::Bytes;
-use crypto::{DataKey, EncryptedPart, Envelope, EnvelopeKind, EtagContext, KeyEncryptionKey, Salt};
+use crypto::{
+    DataKey, EncryptedPart, Envelope, EnvelopeKind, EtagContext, KeyEncryptionKey, Salt,
+    StreamEncryptor,
+};
 use iam::map_kms_error;
 use md5::{Digest, Md5};
 use s3_types::S3Error;
 use store::{Body, ObjectMetadata};
 use types::{BucketId, Etag, Timestamp, VersionId};
 
-use super::plaintext::PlaintextBuffer;
 use super::{ObjectRef, SseMode, random, split_salts};
 use crate::error::map_store_error;
 use crate::handler::S3Handler;
@@ -26,16 +28,13 @@ pub(crate) struct EncryptingBody<'a, B> {
 struct EncryptionState<'a> {
     sse_mode: &'a SseMode,
     run: EncryptedPart,
-    encryptor: crypto::StreamEncryptor,
-    /// Input that is not yet encrypted.
-    pending: Bytes,
+    /// `None` once the store has it.
+    encryptor: Option<StreamEncryptor>,
     /// Hashes the plaintext, if `Content-MD5` must be verified and the store does not hash it.
     md5: Option<Md5>,
     checksum_salt: Salt,
     /// The digest of the ETag, set when the body ends.
     etag_md5: [u8; 16],
-    /// Plaintext that the store has yet to hash, if the ETag is its MD5 and not yet known.
-    plaintext: Option<PlaintextBuffer>,
     renewal: Option<Box<EnvelopeRenewal>>,
     /// The envelope passed to the store, if it replaced the original one.
     renewed_envelope: Option<Box<Envelope>>,
@@ -74,15 +73,12 @@ impl<'a, B: Body> EncryptingBody<'a, B> {
         let sse_mode = &*sse_mode;
         let run = EncryptedPart { number, size, salt };
         let state = EncryptionState {
-            encryptor: crypto::StreamEncryptor::new(&sse_mode.key, &run),
+            encryptor: Some(StreamEncryptor::new(&sse_mode.key, &run)),
             sse_mode,
             run,
-            pending: Bytes::new(),
             md5: (verify_md5 && !sse_mode.encrypts_etag()).then(Md5::new),
             checksum_salt,
             etag_md5: [0; 16],
-            plaintext: (sse_mode.encrypts_etag() && body.known_md5().is_none())
-                .then(PlaintextBuffer::default),
             renewal: None,
             renewed_envelope: None,
         };
@@ -141,30 +137,16 @@ impl<B: Body<Error = S3Error>> Body for EncryptingBody<'_, B> {
         let Some(state) = &mut self.state else {
             return self.body.next().await;
         };
-        loop {
-            while !state.pending.is_empty() {
-                match state.encryptor.update(&mut state.pending) {
-                    Ok(None) => {}
-                    Ok(package) => return Ok(package),
-                    // The body is longer than declared. Pass on an extra byte, so that the store
-                    // rejects it.
-                    Err(_) => return Ok(Some(Bytes::from_static(&[0]))),
-                }
-            }
-            let Some(piece) = self.body.next().await? else {
-                state.renewal =
-                    prepare_renewal(self.handler, self.object.bucket, state.sse_mode.new_kind())
-                        .await?;
-                return Ok(None);
-            };
-            if let Some(md5) = &mut state.md5 {
-                md5.update(&piece);
-            }
-            if let Some(plaintext) = &mut state.plaintext {
-                plaintext.push(&piece);
-            }
-            state.pending = piece;
+        let Some(piece) = self.body.next().await? else {
+            state.renewal =
+                prepare_renewal(self.handler, self.object.bucket, state.sse_mode.new_kind())
+                    .await?;
+            return Ok(None);
+        };
+        if let Some(md5) = &mut state.md5 {
+            md5.update(&piece);
         }
+        Ok(Some(piece))
     }
 
     fn salt(&self) -> Option<Salt> {
@@ -179,12 +161,8 @@ impl<B: Body<Error = S3Error>> Body for EncryptingBody<'_, B> {
         }
     }
 
-    fn take_md5_input(&mut self) -> Option<Vec<Bytes>> {
-        self.state
-            .as_mut()?
-            .plaintext
-            .as_mut()
-            .map(PlaintextBuffer::take)
+    fn take_encryptor(&mut self) -> Option<StreamEncryptor> {
+        self.state.as_mut()?.encryptor.take()
     }
 
     fn etag(&self, md5: [u8; 16]) -> Etag {

@@ -11,7 +11,7 @@ use bytes::Bytes;
 
 use super::aligned::ALIGNMENT;
 use super::workers::THREAD_BUFFER_LEN;
-use crate::upload_pool::{UploadBuffer, UploadPool};
+use crate::upload_pool::{UNIT_LEN, UploadBuffer, UploadPool};
 
 /// Larger frames are written directly, if they are aligned.
 const MAX_GATHERED_FRAME_LEN: usize = 384 << 10;
@@ -62,11 +62,14 @@ impl Gatherer {
         }
         let full = self.take().map(Chunk::Gathered);
         let start = offset % ALIGNMENT;
-        self.current = self.pool.try_acquire_optional().map(|buffer| GatherBuffer {
-            buffer,
-            start,
-            end: start,
-        });
+        self.current = self
+            .pool
+            .try_acquire_optional(UNIT_LEN)
+            .map(|buffer| GatherBuffer {
+                buffer,
+                start,
+                end: start,
+            });
         let rest = (!self.try_buffer(&frames)).then_some(Chunk::Borrowed(frames));
         [full, rest]
     }
@@ -104,7 +107,6 @@ fn should_gather(offset: usize, frames: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::upload_pool::UNIT_LEN;
 
     /// The frame length of a code with twelve data shards.
     const SMALL_FRAME_LEN: usize = 87_414;

@@ -190,7 +190,7 @@ async fn first_error_fails_all_later_calls() {
 /// Returns a pool that has no buffer left for gathering, and the buffers that exhaust it.
 fn exhausted_pool() -> (UploadPool, Vec<crate::UploadBuffer>) {
     let pool = UploadPool::new(0);
-    let held = std::iter::from_fn(|| pool.try_acquire_optional()).collect();
+    let held = std::iter::from_fn(|| pool.try_acquire_optional(1)).collect();
     (pool, held)
 }
 

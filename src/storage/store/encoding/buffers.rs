@@ -1,4 +1,4 @@
-//! The buffer of one block: from the process's upload pool, or on the heap.
+//! The buffer of a batch of blocks: from the process's upload pool, or on the heap.
 
 use std::sync::Arc;
 

@@ -20,7 +20,8 @@ pub(crate) enum BodyDigest {
     Known([u8; 16]),
     /// Computed by the caller, because a handoff would take longer.
     Small(Md5),
-    Pooled(Md5Stream),
+    /// With the data that the pool has not received yet.
+    Pooled(Md5Stream, Vec<Bytes>),
 }
 
 impl BodyDigest {
@@ -29,26 +30,37 @@ impl BodyDigest {
         match known {
             Some(md5) => Self::Known(md5),
             None if is_small => Self::Small(Md5::new()),
-            None => Self::Pooled(pool.stream()),
+            None => Self::Pooled(pool.stream(), Vec::new()),
         }
     }
 
-    /// Adds data, and waits if hashing has fallen behind.
-    pub(crate) async fn update(&mut self, chunks: Vec<Bytes>) -> Result<(), Error> {
+    /// Adds data, which may be kept until the next flush.
+    pub(crate) fn push(&mut self, bytes: &Bytes) {
         match self {
             Self::Known(_) => {}
-            Self::Small(md5) => chunks.iter().for_each(|chunk| md5.update(chunk)),
-            Self::Pooled(md5) => return md5.update(chunks).await.then_some(()).ok_or(HASH_FAILED),
+            Self::Small(md5) => md5.update(bytes),
+            Self::Pooled(_, chunks) => chunks.push(bytes.clone()),
+        }
+    }
+
+    /// Passes the added data to the pool, and waits if hashing has fallen behind.
+    pub(crate) async fn flush(&mut self) -> Result<(), Error> {
+        if let Self::Pooled(md5, chunks) = self
+            && !chunks.is_empty()
+            && !md5.update(std::mem::take(chunks)).await
+        {
+            return Err(HASH_FAILED);
         }
         Ok(())
     }
 
     /// Returns the final MD5.
-    pub(crate) async fn finish(self) -> Result<[u8; 16], Error> {
+    pub(crate) async fn finish(mut self) -> Result<[u8; 16], Error> {
+        self.flush().await?;
         match self {
             Self::Known(md5) => Ok(md5),
             Self::Small(md5) => Ok(md5.finalize()),
-            Self::Pooled(md5) => md5.finish().await.ok_or(HASH_FAILED),
+            Self::Pooled(md5, _) => md5.finish().await.ok_or(HASH_FAILED),
         }
     }
 }
@@ -64,8 +76,9 @@ mod tests {
         for (known, is_small) in [(None, false), (None, true), (Some([7; 16]), false)] {
             let mut digest = BodyDigest::new(&pool, known, is_small);
             for block in body.chunks(100_001) {
-                let chunks = block.chunks(33_333).map(Bytes::copy_from_slice).collect();
-                digest.update(chunks).await.unwrap();
+                digest.flush().await.unwrap();
+                let chunks = block.chunks(33_333).map(Bytes::copy_from_slice);
+                chunks.for_each(|chunk| digest.push(&chunk));
             }
             assert_eq!(digest.finish().await, Ok(known.unwrap_or(md5_of(&body))));
         }

@@ -19,7 +19,7 @@ const POOL_BYTES_PER_CONCURRENT_BODY: u64 = 16 << 20;
 
 /// The resources of downloads.
 pub struct Downloads {
-    /// Runs the steps of a large body in parallel.
+    /// Runs the steps of a large body in parallel. Uploads share it.
     pub cores: IdleCores,
     /// The buffers for decrypted data.
     pub plaintext_buffers: BufferPool,

@@ -15,6 +15,7 @@ use types::{DeploymentId, Epoch, Geometry, Slot, SlotMask};
 use crate::counters::Counters;
 use crate::encoding::buffers::InlineBudget;
 use crate::encoding::md5::Md5Pool;
+use crate::encoding::parallel::HandoffBudget;
 use crate::record::data_ids::DataIdGenerator;
 use crate::set::backlog::Backlog;
 use crate::set::downloads::Downloads;
@@ -61,6 +62,7 @@ pub(crate) struct Namespace {
     pub(crate) classes: parking_lot::RwLock<StorageClasses>,
     pub(crate) leaseholder: Leaseholder,
     pub(crate) md5: Arc<Md5Pool>,
+    pub(crate) handoff_budget: HandoffBudget,
     pub(crate) inline_budget: InlineBudget,
     pub(crate) data_ids: DataIdGenerator,
     pub(crate) heal_queue: HealQueue,
@@ -108,6 +110,7 @@ pub(crate) struct SharedResources {
     pub(crate) backlog: Arc<Backlog>,
     pub(crate) downloads: Arc<Downloads>,
     pub(crate) md5: Arc<Md5Pool>,
+    pub(crate) handoff_budget: HandoffBudget,
     pub(crate) counters: Arc<Counters>,
     pub(crate) services: Arc<StoreServices>,
 }
@@ -169,6 +172,7 @@ impl Namespace {
             relocating_slots: parking_lot::RwLock::default(),
             lone_copy: tokio::sync::Mutex::default(),
             md5: Arc::clone(&shared.md5),
+            handoff_budget: shared.handoff_budget.clone(),
             counters: Arc::clone(&shared.counters),
             inline_budget: shared.inline_budget.clone(),
             data_ids: DataIdGenerator::default(),

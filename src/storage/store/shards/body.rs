@@ -3,7 +3,7 @@
 use std::convert::Infallible;
 
 use bytes::Bytes;
-use crypto::Salt;
+use crypto::{Salt, StreamEncryptor};
 use futures_util::future::BoxFuture;
 use types::{Etag, Timestamp, VersionId};
 
@@ -29,9 +29,11 @@ pub trait Body: Send {
         None
     }
 
-    /// Returns the data to hash for the ETag that has accumulated since the last call, or `None` to
-    /// hash the output of [`next`](Self::next).
-    fn take_md5_input(&mut self) -> Option<Vec<Bytes>> {
+    /// Returns the encryptor with which the store encrypts the output of [`next`](Self::next). The
+    /// size of the write is then that of the ciphertext, and the MD5 that of the plaintext.
+    ///
+    /// This is called at most once, before the first chunk is read.
+    fn take_encryptor(&mut self) -> Option<StreamEncryptor> {
         None
     }
 
@@ -84,7 +86,7 @@ pub(crate) trait DynBody: Send {
     fn next(&mut self) -> BoxFuture<'_, Result<Option<Bytes>, Error>>;
     fn salt(&self) -> Option<Salt>;
     fn known_md5(&self) -> Option<[u8; 16]>;
-    fn take_md5_input(&mut self) -> Option<Vec<Bytes>>;
+    fn take_encryptor(&mut self) -> Option<StreamEncryptor>;
     fn etag(&self, md5: [u8; 16]) -> Etag;
     fn finished_at(&self) -> Option<Timestamp>;
     fn reserved_version(&self) -> Option<VersionId>;
@@ -134,8 +136,8 @@ impl<B: Body> DynBody for ErasedBody<'_, B> {
         self.body.known_md5()
     }
 
-    fn take_md5_input(&mut self) -> Option<Vec<Bytes>> {
-        self.body.take_md5_input()
+    fn take_encryptor(&mut self) -> Option<StreamEncryptor> {
+        self.body.take_encryptor()
     }
 
     fn etag(&self, md5: [u8; 16]) -> Etag {

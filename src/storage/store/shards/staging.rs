@@ -8,12 +8,13 @@ use bytes::Bytes;
 use drive::{RecordKey, ShardStager};
 use erasure::{CrcChain, Layout, ShardKey};
 use quorum::DriveMask;
-use tokio::time::{Instant, timeout_at};
+use tokio::time::Instant;
 use types::{DataId, DataLocation, Geometry, RecordHeader, RecordKind, StorageClass};
 
-use crate::encoding::block::{Block, BlockLayout, EncodedBlock};
+use crate::encoding::block::{BatchLayout, BlockBatch, EncodedBlock};
 use crate::encoding::buffers::Buffer;
 use crate::encoding::digest::{BodyDigest, md5_of};
+use crate::encoding::parallel::EncodingQueue;
 use crate::error::{Cause, Error};
 use crate::protocol::write::{INLINE_MAX, StagedData, inline_limit};
 use crate::record::data_ids::DataIdGenerator;
@@ -23,11 +24,15 @@ use crate::set::ErasureSet;
 use crate::set::position::Position;
 use crate::set::stragglers::WaitBudget;
 use crate::shards::body::DynBody;
+use crate::shards::body_reader::{BodyReader, SLOW_BLOCK_THRESHOLD};
 use crate::shards::unstage::UnstageGuard;
 
-/// A client that takes longer than this to send a block loses its pooled buffer if the pool is
-/// exhausted. Otherwise a few dozen slow uploads could block all writes.
-const SLOW_BLOCK_THRESHOLD: Duration = Duration::from_secs(1);
+/// The frames of a fast upload reach each drive in appends of at least this many bytes. With twelve
+/// data shards, a frame has only 85 KiB, and its message costs more than its bytes.
+const MIN_APPEND_LEN: usize = 512 << 10;
+/// An upload is fast if its last blocks took less than this each. Others get one block at a time,
+/// because they would hold the larger buffers for too long.
+const FAST_BLOCK_THRESHOLD: Duration = Duration::from_millis(250);
 
 /// An encoding that depends neither on the storage class nor on the health of the drives.
 #[derive(Clone, Copy)]
@@ -47,16 +52,16 @@ impl ErasureSet {
         body: &mut dyn DynBody,
     ) -> Result<(StagedData, ObjectMetadata), Error> {
         self.wait_for_writable_drives(class).await;
-        let (geometry, block) = if let Some(fixed) = fixed {
-            let allocate = || self.allocate_inline_block(fixed.geometry, size);
+        let (geometry, inline) = if let Some(fixed) = fixed {
+            let allocate = || self.allocate_inline_buffer(fixed.geometry, size);
             (fixed.geometry, fixed.may_inline.then(allocate).flatten())
         } else if loc.part == 0 {
             let geometry = self.geometry_for_size(self.geometry(class), size);
-            (geometry, self.allocate_inline_block(geometry, size))
+            (geometry, self.allocate_inline_buffer(geometry, size))
         } else {
             (self.geometry(class), None)
         };
-        let is_small = size == 0 || block.is_some();
+        let is_small = size == 0 || inline.is_some();
         let data = match (is_small, body.salt()) {
             // The salt is random and not secret, so using it as the ID saves a system call.
             (true, Some(salt)) => DataId::from_bytes(salt),
@@ -83,11 +88,10 @@ impl ErasureSet {
             expect_end(body, 0, 0).await?;
             extent.md5 = md5_of(&[]);
             (None, DriveMask::all(self.len()))
-        } else if let Some(block) = block {
+        } else if let Some((buffer, layout)) = inline {
             extent.data_location = DataLocation::Inline;
-            let (encoded, md5, crc) = self
-                .encode_inline(block, geometry, &key, size, body)
-                .await?;
+            let batch = BlockBatch::new(buffer, layout, self.codec(geometry), key, 0);
+            let (encoded, md5, crc) = self.encode_inline(batch, size, body).await?;
             extent.md5 = md5;
             extent.crc = crc;
             (Some(encoded), DriveMask::all(self.len()))
@@ -118,45 +122,36 @@ impl ErasureSet {
         Ok((content, metadata))
     }
 
-    /// Returns the block for an object of `size` bytes, or `None` if it is not to be inline.
-    fn allocate_inline_block(&self, geometry: Geometry, size: u64) -> Option<Block> {
+    /// Returns the buffer for an object of `size` bytes, or `None` if it is not to be inline.
+    fn allocate_inline_buffer(
+        &self,
+        geometry: Geometry,
+        size: u64,
+    ) -> Option<(Buffer, BatchLayout)> {
         if !(1..=inline_limit(geometry)).contains(&size) {
             return None;
         }
-        let layout = BlockLayout::dense(geometry, usize::try_from(size).ok()?);
+        let layout = BatchLayout::dense(geometry, usize::try_from(size).ok()?);
         let buffer = if size <= INLINE_MAX {
             Buffer::unpooled(layout.buffer_len())
         } else {
             self.inline_budget.try_allocate(layout.buffer_len())?
         };
-        Some(Block::new(buffer, layout))
+        Some((buffer, layout))
     }
 
     async fn encode_inline(
         &self,
-        mut block: Block,
-        geometry: Geometry,
-        key: &ShardKey,
+        mut batch: BlockBatch,
         size: u64,
         body: &mut dyn DynBody,
     ) -> Result<(EncodedBlock, [u8; 16], u64), Error> {
-        let mut remainder = Bytes::new();
-        fill_block(&mut block, body, &mut remainder, size).await?;
-        if !remainder.is_empty() {
-            return Err(Error::BodyLength {
-                received: size + 1,
-                expected: size,
-            });
-        }
-        expect_end(body, size, size).await?;
-        let mut crc = CrcChain::default();
-        let encoded = block.encode(&self.codec(geometry), key, 0, &mut crc);
-        let mut digest = BodyDigest::new(&self.md5, body.known_md5(), size <= INLINE_MAX);
-        let md5_input = body.take_md5_input();
-        digest
-            .update(md5_input.unwrap_or_else(|| encoded.data().collect()))
-            .await?;
-        Ok((encoded, digest.finish().await?, crc.value()))
+        let digest = BodyDigest::new(&self.md5, body.known_md5(), size <= INLINE_MAX);
+        let mut reader = BodyReader::new(body, size, digest);
+        reader.fill(&mut batch).await?;
+        let digest = reader.finish().await?;
+        let (encoded, crc) = batch.encode();
+        Ok((encoded, digest.finish().await?, crc))
     }
 
     async fn stage_files(
@@ -167,51 +162,75 @@ impl ErasureSet {
         key: &ShardKey,
         body: &mut dyn DynBody,
     ) -> Result<(DriveMask, [u8; 16], u64), Error> {
-        let geometry = extent.geometry;
-        let layout = Layout::new(geometry, extent.size);
-        let codec = self.codec(geometry);
+        let stripes = Layout::new(extent.geometry, extent.size).stripes();
         let mut writers = ShardWriters::open(self, loc, extent, class).await?;
-        let mut digest = BodyDigest::new(&self.md5, body.known_md5(), false);
+        let digest = BodyDigest::new(&self.md5, body.known_md5(), false);
+        let mut reader = BodyReader::new(body, extent.size, digest);
+        let mut queue = EncodingQueue::default();
         let mut crc = CrcChain::default();
-        let mut remainder = Bytes::new();
-        let mut slow = false;
-        for stripe in 0..layout.stripes() {
-            let len = layout.block_len(stripe);
-            let offset = layout.frame_offset(stripe);
-            let block_layout = BlockLayout::aligned(geometry, len, offset);
-            let buffer = if slow {
-                Buffer::unpooled(block_layout.buffer_len())
-            } else {
-                Buffer::pooled(&self.services.upload_pool, block_layout.buffer_len()).await?
-            };
+        let mut stripe = 0;
+        // Until a client has sent a block, it counts as neither fast nor slow.
+        let mut block_time = FAST_BLOCK_THRESHOLD;
+        while stripe < stripes {
+            let mut batch = self.allocate_batch(extent, key, stripe, block_time).await?;
             let started = Instant::now();
-            let mut block = Block::new(buffer, block_layout);
-            fill_block(&mut block, body, &mut remainder, extent.size).await?;
-            slow = started.elapsed() >= SLOW_BLOCK_THRESHOLD;
-            // Encode on this thread: the block is in this core's cache, and a handoff would cost
-            // more than the encoding.
-            let encoded = block.encode(&codec, key, stripe, &mut crc);
-            let md5_input = body.take_md5_input();
-            digest
-                .update(md5_input.unwrap_or_else(|| encoded.data().collect()))
-                .await?;
-            writers.append(encoded).await?;
+            reader.fill(&mut batch).await?;
+            block_time = started.elapsed() / u32::try_from(batch.stripes()).unwrap_or(u32::MAX);
+            stripe += batch.stripes() as u64;
+            queue.push(&self.downloads.cores, batch);
+            while let Some((encoded, batch_crc)) = queue.pop().await? {
+                crc.push(batch_crc, encoded.data_len());
+                writers.append(encoded).await?;
+            }
         }
-        if !remainder.is_empty() {
-            let received = extent.size + 1;
-            return Err(Error::BodyLength {
-                received,
-                expected: extent.size,
-            });
-        }
-        expect_end(body, extent.size, extent.size).await?;
+        let digest = reader.finish().await?;
         let (ready, md5) = tokio::join!(writers.finish(extent.data), digest.finish());
         let md5 = md5?;
         let ready = ready?;
-        if ready.len() < self.shard_quorum(geometry, class) {
+        if ready.len() < self.shard_quorum(extent.geometry, class) {
             self.exclude(DriveMask::all(self.len()).without(ready), class);
         }
         Ok((ready, md5, crc.value()))
+    }
+
+    /// Returns the empty batch that starts at `stripe`, for a client that took `block_time` for each
+    /// of its last blocks. The last batch of an extent is never deferred.
+    async fn allocate_batch(
+        &self,
+        extent: &Extent,
+        key: &ShardKey,
+        stripe: u64,
+        block_time: Duration,
+    ) -> Result<BlockBatch, Error> {
+        let geometry = extent.geometry;
+        let file = Layout::new(geometry, extent.size);
+        let layout = |stripes: u64| {
+            let len = (stripe..stripe + stripes).map(|stripe| file.block_len(stripe));
+            BatchLayout::aligned(geometry, len.sum(), file.frame_offset(stripe))
+        };
+        let batch = |buffer, layout| {
+            BlockBatch::new(buffer, layout, self.codec(geometry), key.clone(), stripe)
+        };
+        let pool = &self.services.upload_pool;
+        if block_time < FAST_BLOCK_THRESHOLD {
+            let stripes = MIN_APPEND_LEN.div_ceil(file.frame_len(0)) as u64;
+            let layout = layout(stripes);
+            if let Some(buffer) = pool.try_acquire_optional(layout.buffer_len()) {
+                let mut batch = batch(Buffer::Pooled(buffer), layout);
+                if stripe + stripes < file.stripes() {
+                    self.handoff_budget
+                        .try_defer(&self.downloads.cores, &mut batch);
+                }
+                return Ok(batch);
+            }
+        }
+        let layout = layout(1);
+        let buffer = if block_time < SLOW_BLOCK_THRESHOLD {
+            Buffer::pooled(pool, layout.buffer_len()).await?
+        } else {
+            Buffer::unpooled(layout.buffer_len())
+        };
+        Ok(batch(buffer, layout))
     }
 
     /// Returns the inline frame for each drive of the set.
@@ -222,54 +241,9 @@ impl ErasureSet {
     ) -> Vec<Option<Bytes>> {
         let frame = |drive_index: usize| {
             let shard = placement::shard_on(u16::from(header.rotation), drive_index, self.len());
-            frames.map(|frames| frames.frame(shard))
+            frames.map(|frames| frames.frames(shard))
         };
         (0..self.len()).map(frame).collect()
-    }
-}
-
-/// Fills a block from a body. `remainder` carries excess bytes over to the next block.
-async fn fill_block(
-    block: &mut Block,
-    body: &mut dyn DynBody,
-    remainder: &mut Bytes,
-    size: u64,
-) -> Result<(), Error> {
-    let mut received = 0;
-    let mut deadline = Instant::now() + SLOW_BLOCK_THRESHOLD;
-    loop {
-        let before = remainder.len();
-        block.fill(remainder);
-        received += u64::try_from(before - remainder.len()).unwrap_or(u64::MAX);
-        if block.is_full() {
-            return Ok(());
-        }
-        match next_chunk(block, body, &mut deadline).await? {
-            Some(bytes) => *remainder = bytes,
-            None => {
-                return Err(Error::BodyLength {
-                    received,
-                    expected: size,
-                });
-            }
-        }
-    }
-}
-
-/// Returns the body's next chunk. Once `deadline` passes, the block's pooled buffer is released if
-/// other uploads need it.
-async fn next_chunk(
-    block: &mut Block,
-    body: &mut dyn DynBody,
-    deadline: &mut Instant,
-) -> Result<Option<Bytes>, Error> {
-    let mut next = body.next();
-    loop {
-        match timeout_at(*deadline, next.as_mut()).await {
-            Ok(chunk) => return chunk,
-            Err(_) => block.release_buffer_if_contended(),
-        }
-        *deadline = Instant::now() + SLOW_BLOCK_THRESHOLD;
     }
 }
 
@@ -342,10 +316,10 @@ impl ShardWriters {
         self.writers.iter().flatten().count()
     }
 
-    /// Appends a stripe's frames. Drives that fail or stall are dropped from the upload, which
+    /// Appends a batch's frames. Drives that fail or stall are dropped from the upload, which
     /// fails if too few remain.
     async fn append(&mut self, encoded: EncodedBlock) -> Result<(), Error> {
-        let frames = self.shards.iter().map(|shard| encoded.frame(*shard));
+        let frames = self.shards.iter().map(|shard| encoded.frames(*shard));
         let ops = self.writers.iter_mut().zip(frames).enumerate();
         let set = &*self.set;
         let full = &self.full;

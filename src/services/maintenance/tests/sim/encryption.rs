@@ -35,16 +35,17 @@ impl ObjectEncryption {
         let size = plain.len() as u64;
         let salt = random();
         let mut encryptor = StreamEncryptor::new(key, &EncryptedPart { number, size, salt });
-        let md5_input = vec![plain.clone()];
+        let md5 = store::md5_of(&plain);
         let mut bytes = Vec::<u8>::new();
         while !plain.is_empty() {
-            let chunk = assert_recorded(|| encryptor.update(&mut plain).unwrap().unwrap());
+            let chunk =
+                assert_recorded(|| encryptor.update(&mut plain).unwrap().unwrap().encrypt());
             bytes.extend_from_slice(&chunk);
         }
         SimBody {
             bytes: bytes.into(),
             salt: Some(salt),
-            md5_input: Some(md5_input),
+            md5: Some(md5),
             metadata: match number {
                 0 => self.metadata.clone(),
                 _ => ObjectMetadata::default(),
@@ -58,7 +59,8 @@ impl ObjectEncryption {
 pub(crate) struct SimBody {
     pub(crate) bytes: Bytes,
     salt: Option<Salt>,
-    md5_input: Option<Vec<Bytes>>,
+    /// The MD5 of the plaintext, if the bytes are encrypted.
+    md5: Option<[u8; 16]>,
     metadata: ObjectMetadata,
 }
 
@@ -73,8 +75,8 @@ impl Body for SimBody {
         self.salt
     }
 
-    fn take_md5_input(&mut self) -> Option<Vec<Bytes>> {
-        self.md5_input.as_mut().map(std::mem::take)
+    fn known_md5(&self) -> Option<[u8; 16]> {
+        self.md5
     }
 
     fn finish(&mut self, _: [u8; 16]) -> Result<ObjectMetadata, Infallible> {

@@ -349,7 +349,7 @@ fn decode_any(bytes: &[u8]) {
             return;
         };
         let drives = staged.change().metadata.extents[0].geometry.drives();
-        (0..drives).for_each(|shard| drop(frames.frame(shard)));
+        (0..drives).for_each(|shard| drop(frames.frames(shard)));
     }
 }
 

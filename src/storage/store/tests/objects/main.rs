@@ -4,6 +4,7 @@
 #![expect(clippy::unwrap_used, reason = "tests may panic")]
 
 mod basic;
+mod batches;
 mod catch_up;
 mod copy;
 mod damage;
