@@ -7,7 +7,8 @@
 use std::collections::VecDeque;
 use std::fmt;
 use std::io;
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
+use std::thread::{self, Thread};
 use std::time::{Duration, Instant};
 
 use memmap2::{Advice, MmapMut};
@@ -22,8 +23,8 @@ const SLACK_LEN: usize = 192 << 10;
 const MIN_UNITS: usize = 8;
 /// The pool size in bytes if none is configured.
 const DEFAULT_LEN: u64 = 112 << 20;
-/// An idle buffer is unmapped after this long.
-const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
+/// An idle buffer is unmapped after this long, which outlasts the pauses between a client's uploads.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A bounded pool of page-aligned buffers. Clones share the pool.
 #[derive(Clone)]
@@ -35,8 +36,60 @@ struct Pool {
     available: Arc<Semaphore>,
     /// Limits optional buffers to two thirds of the pool. Slow clients can hold them indefinitely.
     optional: Arc<Semaphore>,
+    idle: Mutex<Idle>,
+}
+
+#[derive(Default)]
+struct Idle {
     /// Unused mappings and when they were returned, oldest first.
-    idle: Mutex<VecDeque<(Mapping, Instant)>>,
+    mappings: VecDeque<(Mapping, Instant)>,
+    /// The units of all mappings, used or not.
+    mapped_units: usize,
+    /// The thread that unmaps them when they expire. It ends when there are none.
+    reaper: Option<Thread>,
+}
+
+impl Idle {
+    /// Removes the oldest mappings while `is_surplus` holds for them and the mapped units. The caller
+    /// drops them after it has released the lock.
+    fn remove_while(&mut self, is_surplus: impl Fn(Instant, usize) -> bool) -> Vec<Mapping> {
+        let mut removed = Vec::new();
+        while let Some((mapping, _)) = self
+            .mappings
+            .pop_front_if(|(_, since)| is_surplus(*since, self.mapped_units))
+        {
+            self.mapped_units -= mapping.units;
+            removed.push(mapping);
+        }
+        removed
+    }
+}
+
+impl Drop for Idle {
+    fn drop(&mut self) {
+        self.reaper.iter().for_each(Thread::unpark);
+    }
+}
+
+/// Unmaps expired buffers until none is idle or the pool is dropped.
+fn reap(pool: &Weak<Pool>) {
+    while let Some(delay) = pool.upgrade().and_then(|pool| pool.unmap_expired()) {
+        thread::park_timeout(delay);
+    }
+}
+
+impl Pool {
+    /// Returns the time until the next buffer expires. If there is none, the reaper must end.
+    fn unmap_expired(&self) -> Option<Duration> {
+        let mut idle = self.idle.lock();
+        let _expired = idle.remove_while(|since, _| since.elapsed() >= IDLE_TIMEOUT);
+        let oldest = idle.mappings.front().map(|(_, since)| since.elapsed());
+        if oldest.is_none() {
+            idle.reaper = None;
+        }
+        drop(idle);
+        oldest.map(|age| IDLE_TIMEOUT.saturating_sub(age))
+    }
 }
 
 /// Anonymous memory that starts at a huge page boundary. Pages are allocated on first write.
@@ -121,30 +174,28 @@ impl UploadPool {
         let units = permit.num_permits();
         let mut idle = self.0.idle.lock();
         // The most recently used buffer is the most likely to be in a CPU cache.
-        let found = idle.iter().rposition(|(mapping, _)| mapping.units == units);
-        let reused = found.and_then(|index| idle.remove(index));
-        // A new mapping replaces idle ones of other sizes, so that the total stays in the budget.
-        let surplus = if reused.is_some() { 0 } else { units };
-        let surplus = surplus.min(idle.len());
-        let surplus: Vec<_> = idle.drain(..surplus).collect();
+        let mappings = &mut idle.mappings;
+        let found = mappings
+            .iter()
+            .rposition(|(mapping, _)| mapping.units == units);
+        let mapping = match found.and_then(|index| mappings.remove(index)) {
+            Some((mapping, _)) => mapping,
+            None => {
+                let mapping = Mapping::new(units)?;
+                idle.mapped_units += units;
+                mapping
+            }
+        };
+        // A new mapping replaces idle ones of other sizes if the total would exceed the budget.
+        let surplus = idle.remove_while(|_, mapped_units| mapped_units > self.0.units);
         drop(idle);
         drop(surplus);
-        let mapping = reused.map_or_else(|| Mapping::new(units), |(mapping, _)| Ok(mapping))?;
         Ok(UploadBuffer {
             mapping: Some(mapping),
             len,
             pool: self.clone(),
             _permits: (permit, optional),
         })
-    }
-
-    /// Unmaps the buffers that have been idle for [`IDLE_TIMEOUT`].
-    pub(crate) fn release_idle(&self) {
-        let mut idle = self.0.idle.lock();
-        let count = idle.partition_point(|(_, since)| since.elapsed() >= IDLE_TIMEOUT);
-        let expired: Vec<_> = idle.drain(..count).collect();
-        drop(idle);
-        drop(expired);
     }
 }
 
@@ -200,9 +251,15 @@ impl AsMut<[u8]> for UploadBuffer {
 impl Drop for UploadBuffer {
     fn drop(&mut self) {
         let mut idle = self.pool.0.idle.lock();
-        idle.extend(self.mapping.take().map(|mapping| (mapping, Instant::now())));
-        drop(idle);
-        self.pool.release_idle();
+        let returned = self.mapping.take().map(|mapping| (mapping, Instant::now()));
+        idle.mappings.extend(returned);
+        if idle.reaper.is_none() {
+            let pool = Arc::downgrade(&self.pool.0);
+            // After a failure, the next buffer tries again.
+            let builder = thread::Builder::new().name("upload-pool".to_owned());
+            let reaper = builder.spawn(move || reap(&pool));
+            idle.reaper = reaper.ok().map(|reaper| reaper.thread().clone());
+        }
     }
 }
 
@@ -215,7 +272,7 @@ mod tests {
 
     fn idle_units(pool: &UploadPool) -> usize {
         let idle = pool.0.idle.lock();
-        idle.iter().map(|(mapping, _)| mapping.units).sum()
+        idle.mappings.iter().map(|(mapping, _)| mapping.units).sum()
     }
 
     #[tokio::test]
@@ -260,11 +317,27 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn releases_idle_buffers() {
+    async fn keeps_idle_buffers_of_several_sizes() {
+        let pool = UploadPool::default();
+        for units in [1, 4, 2, 1, 4] {
+            drop(pool.try_acquire_optional(units * UNIT_LEN).unwrap());
+        }
+        assert_eq!(idle_units(&pool), 7);
+    }
+
+    #[tokio::test]
+    async fn reaper_releases_idle_buffers_and_ends() {
         let pool = UploadPool::new(0);
-        drop(pool.acquire(1).await.unwrap());
-        pool.0.idle.lock()[0].1 -= IDLE_TIMEOUT;
-        pool.release_idle();
-        assert_eq!(idle_units(&pool), 0);
+        for _ in 0..2 {
+            drop(pool.acquire(1).await.unwrap());
+            let mut idle = pool.0.idle.lock();
+            idle.mappings[0].1 -= IDLE_TIMEOUT;
+            idle.reaper.as_ref().unwrap().unpark();
+            drop(idle);
+            while pool.0.idle.lock().reaper.is_some() {
+                thread::yield_now();
+            }
+            assert_eq!((idle_units(&pool), pool.0.idle.lock().mapped_units), (0, 0));
+        }
     }
 }

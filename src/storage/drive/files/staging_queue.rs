@@ -75,7 +75,6 @@ impl StagingQueue {
             return Err(Error::Timeout);
         }
         let task = Arc::new(StagingTask {
-            pool: self.pool.clone(),
             files: Arc::clone(&self.files),
             submitter: self.workers.submitter(),
             request,
@@ -116,7 +115,6 @@ impl StagingQueue {
 
 /// The state of one file, shared by its stager and the writer threads.
 struct StagingTask {
-    pool: UploadPool,
     files: Arc<ShardFiles>,
     submitter: Submitter,
     request: StageRequest,
@@ -174,7 +172,6 @@ impl StagingTask {
     /// Writes one batch of frames, and ends the file if that was requested and the queue is
     /// empty.
     fn run(self: &Arc<Self>, buffer: &mut ThreadBuffer) {
-        buffer.upload_pool = Some(self.pool.clone());
         let (batch, file, end) = self.progress.lock().take_batch();
         let result = match end {
             None => self.append(file, batch, buffer).map(Some),

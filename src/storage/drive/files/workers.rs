@@ -12,7 +12,6 @@ use support::IoOwner;
 use super::aligned::{ALIGNMENT, AlignedBuffer};
 use super::fair_queue::{FairQueue, IoTime, Lane, Running};
 use crate::api::Error;
-use crate::upload_pool::UploadPool;
 
 /// A thread exits, freeing its buffer, after being idle for this long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(2);
@@ -29,16 +28,6 @@ pub(crate) type Job = Box<dyn FnOnce(&mut ThreadBuffer) + Send>;
 #[derive(Debug, Default)]
 pub(crate) struct ThreadBuffer {
     buffer: Option<AlignedBuffer>,
-    /// The pool whose idle buffers are released when the thread exits.
-    pub(super) upload_pool: Option<UploadPool>,
-}
-
-impl Drop for ThreadBuffer {
-    fn drop(&mut self) {
-        if let Some(pool) = &self.upload_pool {
-            pool.release_idle();
-        }
-    }
 }
 
 impl ThreadBuffer {
