@@ -3,10 +3,14 @@
 //! A single MD5 is inherently serial, but sixteen in SIMD lanes cost little more than one. Worker
 //! threads therefore hash batches of streams in lockstep. A stream with more blocks is requeued
 //! immediately, which keeps the lanes full.
+//!
+//! A block waits for a batch only if enough streams of similar or higher speed can join it, so slow
+//! uploads do not delay fast ones.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -24,6 +28,10 @@ const BATCH_DELAY: Duration = Duration::from_millis(16);
 /// Replaces [`BATCH_DELAY`] when an upload is blocked on its hash. Writing its shards, which
 /// happens concurrently, takes about as long.
 const URGENT_BATCH_DELAY: Duration = Duration::from_millis(4);
+/// A stream does not wait for one that takes more than this many times as long per block.
+const MAX_PEER_SLOWDOWN: u32 = 4;
+/// Nor does it wait for one that has queued no block for this long.
+const IDLE_THRESHOLD: Duration = Duration::from_millis(100);
 
 /// Returns the number of worker threads. With at least two, a second upload need not wait for the
 /// first one's block.
@@ -41,6 +49,10 @@ pub(crate) struct Md5Pool {
 pub(crate) struct Md5Stream {
     queue: Arc<Queue>,
     stream: Arc<Stream>,
+    /// The stream's key in [`QueueState::paces`].
+    id: u64,
+    /// When the upload last continued after it had queued a block.
+    resumed: Instant,
     /// Whether blocks are hashed by the caller, because there are no worker threads.
     hash_inline: bool,
 }
@@ -59,24 +71,60 @@ struct QueueState {
     since: Option<Instant>,
     /// When an upload became blocked on a queued stream.
     urgent_since: Option<Instant>,
-    /// The number of unfinished streams.
-    active_streams: usize,
+    /// The speed of each unfinished stream that has queued a block.
+    paces: BTreeMap<u64, Pace>,
+    next_id: u64,
     /// The number of worker threads.
     threads: usize,
     closed: bool,
 }
 
+/// How fast an upload supplies blocks.
+struct Pace {
+    /// The total time, apart from waits for the hash.
+    time: Duration,
+    blocks: u32,
+    last_block: Instant,
+}
+
+impl Pace {
+    fn per_block(&self) -> Duration {
+        self.time / self.blocks.max(1)
+    }
+}
+
 impl QueueState {
+    /// Records a block whose upload needed `time` for it. Returns the number of the stream's peers:
+    /// the streams that are worth waiting for, including itself.
+    fn record_block(&mut self, id: u64, time: Duration, now: Instant) -> usize {
+        let pace = self.paces.entry(id).or_insert(Pace {
+            time: Duration::ZERO,
+            blocks: 0,
+            last_block: now,
+        });
+        pace.time += time;
+        pace.blocks = pace.blocks.saturating_add(1);
+        pace.last_block = now;
+        let limit = pace.per_block() * MAX_PEER_SLOWDOWN;
+        let is_peer =
+            |pace: &&Pace| pace.per_block() <= limit && now - pace.last_block < IDLE_THRESHOLD;
+        self.paces.values().filter(is_peer).count()
+    }
+
+    /// Returns the lowest number of peers of a queued stream, or `None` if the queue is empty.
+    fn fewest_peers(&self) -> Option<usize> {
+        let peers = |stream: &Arc<Stream>| stream.peers.load(Ordering::Relaxed);
+        Some(self.streams.iter().map(peers).min()?.min(self.paces.len()))
+    }
+
     /// Returns how long to wait before hashing the next batch, or `None` if the queue is empty.
     ///
     /// A few streams are spread over the threads immediately. More are batched to fill one thread's
     /// lanes, because sixteen in parallel cost as much as two in sequence.
     fn batch_delay(&self) -> Option<Duration> {
-        if self.streams.is_empty() {
-            return None;
-        }
-        let few = self.active_streams <= self.threads;
-        let all = self.streams.len() >= self.active_streams.min(Md5::lanes());
+        let peers = self.fewest_peers()?;
+        let few = peers <= self.threads;
+        let all = self.streams.len() >= peers.min(Md5::lanes());
         if few || all {
             return Some(Duration::ZERO);
         }
@@ -96,7 +144,8 @@ impl QueueState {
 
     /// Removes the streams that one thread hashes together.
     fn take_batch(&mut self) -> Vec<Arc<Stream>> {
-        let limit = if self.active_streams <= self.threads {
+        let wanting = self.fewest_peers().unwrap_or(0).max(self.streams.len());
+        let limit = if wanting <= self.threads {
             1
         } else {
             Md5::lanes()
@@ -123,6 +172,8 @@ impl Queue {
 
 struct Stream {
     progress: Mutex<Progress>,
+    /// The number of its peers when it queued its last block.
+    peers: AtomicUsize,
     /// Limits the queued blocks. Closed if hashing panicked.
     capacity: Arc<Semaphore>,
 }
@@ -178,10 +229,14 @@ impl Md5Pool {
         };
         let stream = Stream {
             progress: Mutex::new(progress),
+            peers: AtomicUsize::new(1),
             capacity: Arc::new(Semaphore::new(MAX_QUEUED_BLOCKS as usize)),
         };
-        self.queue.state.lock().active_streams += 1;
+        let mut state = self.queue.state.lock();
+        state.next_id += 1;
         Md5Stream {
+            id: state.next_id,
+            resumed: Instant::now(),
             queue: Arc::clone(&self.queue),
             stream: Arc::new(stream),
             hash_inline: self.threads == 0,
@@ -192,9 +247,17 @@ impl Md5Pool {
 impl Md5Stream {
     /// Queues a block, and waits if the stream's queue is full. Returns `false` if hashing failed.
     pub(crate) async fn update(&mut self, chunks: Vec<Bytes>) -> bool {
+        let time = self.resumed.elapsed();
         let Ok(permit) = Arc::clone(&self.stream.capacity).acquire_owned().await else {
             return false;
         };
+        self.resumed = Instant::now();
+        let peers = self
+            .queue
+            .state
+            .lock()
+            .record_block(self.id, time, self.resumed);
+        self.stream.peers.store(peers, Ordering::Relaxed);
         let block = Block {
             chunks,
             _permit: permit,
@@ -236,7 +299,7 @@ impl Md5Stream {
 
 impl Drop for Md5Stream {
     fn drop(&mut self) {
-        self.queue.state.lock().active_streams -= 1;
+        self.queue.state.lock().paces.remove(&self.id);
     }
 }
 
@@ -332,6 +395,47 @@ mod tests {
         assert_eq!([1, 2, 256].map(thread_count), [2, 2, 16]);
         assert_eq!(Md5Pool::new().threads, 4);
         hash_many().await;
+    }
+
+    /// Simulates 400 ms of streams that supply a block every so many milliseconds, until the given
+    /// time. Returns how many of the first stream's last 20 blocks would wait if queued alone.
+    fn count_waits(streams: &[(u64, u64)]) -> usize {
+        let pool = Md5Pool::new();
+        let first = pool.stream();
+        let mut state = QueueState {
+            threads: 2,
+            ..QueueState::default()
+        };
+        state.push([Arc::clone(&first.stream)]);
+        let (start, mut waits) = (Instant::now(), Vec::new());
+        for millis in 1..=400 {
+            let now = start + Duration::from_millis(millis);
+            for (id, &(interval, end)) in (0..).zip(streams) {
+                if millis > end || !millis.is_multiple_of(interval) {
+                    continue;
+                }
+                let peers = state.record_block(id, Duration::from_millis(interval), now);
+                if id == 0 {
+                    first.stream.peers.store(peers, Ordering::Relaxed);
+                    // The delay does not expire in this test.
+                    state.since = None;
+                    waits.push(state.batch_delay() != Some(Duration::ZERO));
+                }
+            }
+        }
+        waits.iter().rev().take(20).filter(|wait| **wait).count()
+    }
+
+    #[tokio::test]
+    async fn block_waits_only_for_streams_of_similar_or_higher_speed() {
+        let beside = |first, other| count_waits(&[&[(first, 400)][..], &[other; 8]].concat());
+        let (slow, stalled, fast) = ((20, 400), (2, 100), (2, 400));
+        assert_eq!([beside(2, slow), beside(2, stalled)], [0, 0]);
+        let batched = if Md5::lanes() > 1 { 20 } else { 0 };
+        assert_eq!(
+            [beside(2, fast), beside(10, slow), beside(20, fast)],
+            [batched; 3]
+        );
     }
 
     async fn hash_many() {
