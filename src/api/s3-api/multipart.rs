@@ -201,6 +201,9 @@ pub(crate) async fn upload_part(
     let req = &req;
     body.require_declared_size()?;
     body.ensure_checksum(part_algorithm(&upload));
+    if sse_mode.is_none() {
+        body.use_stored_crc();
+    }
     check_write_len(body.size())?;
     let number = to_part_number(op.part_number)?;
     let verify_md5 = body.has_md5();

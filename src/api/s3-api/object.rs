@@ -205,6 +205,9 @@ pub(crate) async fn write(
     let object_ref = ObjectRef::new(bucket.id(), &op.key);
     let mut sse_mode =
         sse::for_new_object(handler, &bucket, &op.key, req, &mut body.metadata).await?;
+    if sse_mode.is_none() {
+        body.use_stored_crc();
+    }
     check_write_len(body.size())?;
     let preconditions = match foreign {
         Some(foreign) => foreign::new_version(handler, object_ref, sse_mode.as_ref(), foreign)?,

@@ -317,6 +317,10 @@ impl Body for ReauthorizedBody<'_> {
         Ok(piece)
     }
 
+    fn set_stored_crc(&mut self, crc: u64) {
+        self.body.set_stored_crc(crc);
+    }
+
     fn finish(&mut self, md5: [u8; 16]) -> Result<ObjectMetadata, S3Error> {
         self.body.finish(md5)
     }

@@ -236,6 +236,11 @@ impl Checksummer {
         Self { algorithm, state }
     }
 
+    /// Returns the algorithm.
+    pub fn algorithm(&self) -> ChecksumAlgorithm {
+        self.algorithm
+    }
+
     /// Adds bytes.
     pub fn update(&mut self, bytes: &[u8]) {
         match &mut self.state {

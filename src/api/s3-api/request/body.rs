@@ -118,6 +118,38 @@ struct SignedChunk {
     signature: [u8; 32],
 }
 
+/// Where the checksum of a body comes from. No bytes are hashed twice with one algorithm.
+enum ChecksumSource {
+    Computed(Box<Checksummer>),
+    /// The CRC of the stored bytes, which the store has not reported yet.
+    Store,
+    /// The CRC that the store reported, or the payload hash, which is verified when the body ends.
+    Known(Checksum),
+}
+
+impl ChecksumSource {
+    fn new(algorithm: ChecksumAlgorithm, payload: PayloadHash) -> Self {
+        if let (ChecksumAlgorithm::Sha256, PayloadHash::Sha256(sum)) = (algorithm, payload)
+            && let Some(checksum) = Checksum::from_bytes(algorithm, &sum)
+        {
+            return Self::Known(checksum);
+        }
+        Self::computed(algorithm)
+    }
+
+    fn computed(algorithm: ChecksumAlgorithm) -> Self {
+        Self::Computed(Box::new(Checksummer::new(algorithm)))
+    }
+
+    fn finish(self) -> Result<Checksum, S3Error> {
+        match self {
+            Self::Computed(checksummer) => Ok(checksummer.finish()),
+            Self::Store => Err(ErrorCode::InternalError.into()),
+            Self::Known(checksum) => Ok(checksum),
+        }
+    }
+}
+
 /// How a body is authenticated: its payload hash, and the verifier for signed chunks.
 pub(crate) struct PayloadAuth {
     payload: PayloadHash,
@@ -159,7 +191,7 @@ pub(crate) struct RequestBody {
     decoder: BodyDecoder,
     md5: Option<[u8; 16]>,
     declared: Option<BodyChecksum>,
-    checksummer: Option<Checksummer>,
+    checksum: Option<ChecksumSource>,
     trailers: Trailers,
     /// The new version's metadata, passed to the store once the body is verified.
     pub(crate) metadata: ObjectMetadata,
@@ -234,7 +266,7 @@ impl RequestBody {
             body_state,
             decoder: body_decoder,
             md5: headers.md5,
-            checksummer: declared.map(|checksum| Checksummer::new(checksum.algorithm())),
+            checksum: declared.map(|checksum| ChecksumSource::new(checksum.algorithm(), payload)),
             declared,
             trailers: Trailers::default(),
             metadata,
@@ -273,17 +305,26 @@ impl RequestBody {
         self.size = file.size();
         self.md5 = fields.md5;
         self.declared = fields.checksum;
-        self.checksummer = self
+        self.checksum = self
             .declared
-            .map(|checksum| Checksummer::new(checksum.algorithm()));
+            .map(|checksum| ChecksumSource::computed(checksum.algorithm()));
         let file = Box::new(file);
         self.decoder = BodyDecoder::File { file, buffered };
     }
 
     /// Computes and stores a checksum with `algorithm`, unless the client declared one.
     pub(crate) fn ensure_checksum(&mut self, algorithm: ChecksumAlgorithm) {
-        self.checksummer
-            .get_or_insert_with(|| Checksummer::new(algorithm));
+        self.checksum
+            .get_or_insert_with(|| ChecksumSource::computed(algorithm));
+    }
+
+    /// Takes a CRC64NVME checksum from the store. Call this only for a body that is not encrypted.
+    pub(crate) fn use_stored_crc(&mut self) {
+        if let Some(ChecksumSource::Computed(checksummer)) = &self.checksum
+            && checksummer.algorithm() == ChecksumAlgorithm::Crc64Nvme
+        {
+            self.checksum = Some(ChecksumSource::Store);
+        }
     }
 
     /// Returns the decoded size in bytes.
@@ -515,7 +556,11 @@ impl RequestBody {
     }
 
     fn verify_checksum(&mut self) -> Result<Option<Checksum>, S3Error> {
-        let computed = self.checksummer.take().map(Checksummer::finish);
+        let computed = self
+            .checksum
+            .take()
+            .map(ChecksumSource::finish)
+            .transpose()?;
         if let (Some(declared), Some(computed)) = (self.declared, computed) {
             declared.check(computed, &self.trailers.fields)?;
         }
@@ -537,10 +582,21 @@ impl store::Body for RequestBody {
 
     async fn next(&mut self) -> Result<Option<Bytes>, S3Error> {
         let piece = self.next_piece().await?;
-        if let (Some(piece), Some(checksummer)) = (&piece, &mut self.checksummer) {
+        if let (Some(piece), Some(ChecksumSource::Computed(checksummer))) =
+            (&piece, &mut self.checksum)
+        {
             checksummer.update(piece);
         }
         Ok(piece)
+    }
+
+    fn set_stored_crc(&mut self, crc: u64) {
+        if let Some(source @ ChecksumSource::Store) = &mut self.checksum
+            && let Some(crc) =
+                Checksum::from_bytes(ChecksumAlgorithm::Crc64Nvme, &crc.to_be_bytes())
+        {
+            *source = ChecksumSource::Known(crc);
+        }
     }
 
     fn finish(&mut self, md5: [u8; 16]) -> Result<ObjectMetadata, S3Error> {

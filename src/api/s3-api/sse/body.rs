@@ -165,6 +165,10 @@ impl<B: Body<Error = S3Error>> Body for EncryptingBody<'_, B> {
         self.state.as_mut()?.encryptor.take()
     }
 
+    fn set_stored_crc(&mut self, crc: u64) {
+        self.body.set_stored_crc(crc);
+    }
+
     fn etag(&self, md5: [u8; 16]) -> Etag {
         let Some(state) = self
             .state

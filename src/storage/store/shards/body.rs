@@ -37,6 +37,9 @@ pub trait Body: Send {
         None
     }
 
+    /// Receives the CRC-64/NVME of the stored bytes, before [`finish`](Self::finish).
+    fn set_stored_crc(&mut self, _crc: u64) {}
+
     /// Returns the ETag to store for this MD5.
     fn etag(&self, md5: [u8; 16]) -> Etag {
         Etag::Md5(md5)
@@ -87,6 +90,7 @@ pub(crate) trait DynBody: Send {
     fn salt(&self) -> Option<Salt>;
     fn known_md5(&self) -> Option<[u8; 16]>;
     fn take_encryptor(&mut self) -> Option<StreamEncryptor>;
+    fn set_stored_crc(&mut self, crc: u64);
     fn etag(&self, md5: [u8; 16]) -> Etag;
     fn finished_at(&self) -> Option<Timestamp>;
     fn reserved_version(&self) -> Option<VersionId>;
@@ -138,6 +142,10 @@ impl<B: Body> DynBody for ErasedBody<'_, B> {
 
     fn take_encryptor(&mut self) -> Option<StreamEncryptor> {
         self.body.take_encryptor()
+    }
+
+    fn set_stored_crc(&mut self, crc: u64) {
+        self.body.set_stored_crc(crc);
     }
 
     fn etag(&self, md5: [u8; 16]) -> Etag {

@@ -102,6 +102,7 @@ impl ErasureSet {
             extent.crc = crc;
             (None, ready)
         };
+        body.set_stored_crc(extent.crc);
         let mut metadata = body.finish(extent.md5)?;
         is_accepted.store(true, Ordering::Relaxed);
         let etag = body.etag(extent.md5);
