@@ -8,6 +8,7 @@ use zeroize::{Zeroizing, zeroize_stack};
 
 use crate::CryptoError;
 use crate::stream::{EncryptedPart, TAG_LEN};
+use crate::vaes::{self, RingKey};
 
 /// Random bytes that make a derived key unique. Not secret, but must never be reused.
 pub type Salt = [u8; 16];
@@ -97,17 +98,23 @@ pub(crate) fn with_stack_wipe<T>(f: impl FnOnce() -> T) -> T {
     result
 }
 
-/// AES-256-GCM with a dedicated key, for encryption at rest. Uses AWS-LC.
+/// AES-256-GCM with a dedicated key, for encryption at rest.
 pub struct Cipher {
-    cipher: LessSafeKey,
+    backend: Backend,
     #[cfg(feature = "recorder")]
     fingerprint: Key,
+}
+
+/// The expanded key of one library. Both give the same output.
+enum Backend {
+    AwsLc(LessSafeKey),
+    Ring(RingKey),
 }
 
 impl Cipher {
     /// Creates a cipher that uses `key` directly.
     pub fn new(key: &[u8; 32]) -> Self {
-        with_stack_wipe(|| Self::from_key(key))
+        with_stack_wipe(|| Self::from_key(key, false))
     }
 
     /// Creates a cipher with a key derived from `key`.
@@ -115,14 +122,20 @@ impl Cipher {
         with_stack_wipe(|| {
             let mut derived = [0; 32];
             purpose.derive(key, salt, &mut derived);
-            Self::from_key(&derived)
+            let uses_ring = matches!(purpose, Purpose::Part(_, size) if vaes::is_faster(*size));
+            Self::from_key(&derived, uses_ring)
         })
     }
 
-    fn from_key(key: &[u8; 32]) -> Self {
-        let cipher = UnboundKey::new(&AES_256_GCM, key);
+    fn from_key(key: &[u8; 32], uses_ring: bool) -> Self {
+        let backend = if uses_ring {
+            Backend::Ring(RingKey::new(key))
+        } else {
+            let key = UnboundKey::new(&AES_256_GCM, key);
+            Backend::AwsLc(LessSafeKey::new(key.expect("the key has 32 bytes")))
+        };
         Self {
-            cipher: LessSafeKey::new(cipher.expect("the key has 32 bytes")),
+            backend,
             #[cfg(feature = "recorder")]
             fingerprint: derive(key, &[], &Purpose::Fingerprint),
         }
@@ -132,13 +145,15 @@ impl Cipher {
     pub fn encrypt(&self, nonce: [u8; 12], aad: &[u8], buffer: &mut [u8]) -> [u8; TAG_LEN] {
         #[cfg(feature = "recorder")]
         crate::recorder::record(&self.fingerprint, &nonce);
-        let nonce = Nonce::assume_unique_for_key(nonce);
-        let tag = with_stack_wipe(|| {
-            self.cipher
-                .seal_in_place_separate_tag(nonce, Aad::from(aad), buffer)
-        });
-        let tag = tag.expect("the plaintext is shorter than 64 GiB");
-        tag.as_ref().try_into().expect("a tag has 16 bytes")
+        with_stack_wipe(|| match &self.backend {
+            Backend::Ring(key) => key.encrypt(nonce, aad, buffer),
+            Backend::AwsLc(key) => {
+                let nonce = Nonce::assume_unique_for_key(nonce);
+                let tag = key.seal_in_place_separate_tag(nonce, Aad::from(aad), buffer);
+                let tag = tag.expect("the plaintext is shorter than 64 GiB");
+                tag.as_ref().try_into().expect("a tag has 16 bytes")
+            }
+        })
     }
 
     /// Encrypts `plaintext` into `ciphertext`, which must be as long, without associated data. Returns
@@ -149,20 +164,16 @@ impl Cipher {
         plaintext: &[u8],
         ciphertext: &mut [u8],
     ) -> [u8; TAG_LEN] {
+        let Backend::AwsLc(key) = &self.backend else {
+            ciphertext.copy_from_slice(plaintext);
+            return self.encrypt(nonce, &[], ciphertext);
+        };
         #[cfg(feature = "recorder")]
         crate::recorder::record(&self.fingerprint, &nonce);
         let nonce = Nonce::assume_unique_for_key(nonce);
         let mut tag = [0; TAG_LEN];
         let sealed = with_stack_wipe(|| {
-            let cipher = &self.cipher;
-            cipher.seal_out_of_place_scatter(
-                nonce,
-                Aad::empty(),
-                plaintext,
-                ciphertext,
-                &[],
-                &mut tag,
-            )
+            key.seal_out_of_place_scatter(nonce, Aad::empty(), plaintext, ciphertext, &[], &mut tag)
         });
         sealed.expect("both buffers have the same length, below 64 GiB");
         tag
@@ -180,13 +191,14 @@ impl Cipher {
         buffer: &mut [u8],
         tag: [u8; TAG_LEN],
     ) -> Result<(), CryptoError> {
-        let nonce = Nonce::assume_unique_for_key(nonce);
-        let result = with_stack_wipe(|| {
-            self.cipher
-                .open_in_place_separate_tag(nonce, Aad::from(aad), &tag, buffer)
-                .map(drop)
-        });
-        result.map_err(|_| CryptoError)
+        with_stack_wipe(|| match &self.backend {
+            Backend::Ring(key) => key.decrypt(nonce, aad, buffer, tag),
+            Backend::AwsLc(key) => {
+                let nonce = Nonce::assume_unique_for_key(nonce);
+                let opened = key.open_in_place_separate_tag(nonce, Aad::from(aad), &tag, buffer);
+                opened.map(drop).map_err(|_| CryptoError)
+            }
+        })
     }
 
     /// Decrypts `ciphertext` into `plaintext`, without associated data.
@@ -202,10 +214,16 @@ impl Cipher {
         tag: &[u8; TAG_LEN],
         plaintext: &mut [u8],
     ) -> Result<(), CryptoError> {
+        if ciphertext.len() != plaintext.len() {
+            return Err(CryptoError);
+        }
+        let Backend::AwsLc(key) = &self.backend else {
+            plaintext.copy_from_slice(ciphertext);
+            return self.decrypt(nonce, &[], plaintext, *tag);
+        };
         let nonce = Nonce::assume_unique_for_key(nonce);
         let result = with_stack_wipe(|| {
-            self.cipher
-                .open_separate_gather(nonce, Aad::empty(), ciphertext, tag, plaintext)
+            key.open_separate_gather(nonce, Aad::empty(), ciphertext, tag, plaintext)
         });
         result.map_err(|_| CryptoError)
     }
@@ -293,5 +311,40 @@ impl DataKey {
     /// Derives the cipher for one small value. The salt makes it unique, so a fixed nonce is safe.
     fn small_value_cipher(&self, salt: &Salt) -> Cipher {
         Cipher::derive(&self.0, salt, &Purpose::SmallValue)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn both_libraries_encrypt_alike_and_reject_changes() {
+        let ciphers = [false, true].map(|uses_ring| Cipher::from_key(&[5; 32], uses_ring));
+        for (nonce, len) in (0..).zip([0, 1, 15, 16, 127, 128, 1000, 65_535, 65_536]) {
+            let (nonce, plain) = ([nonce; 12], Vec::from_iter((0..251).cycle().take(len)));
+            let mut expected = plain.clone();
+            let tag = ciphers[0].encrypt(nonce, &[], &mut expected);
+            for cipher in &ciphers {
+                let mut output = vec![0; len];
+                assert_eq!(cipher.encrypt_into(nonce, &plain, &mut output), tag);
+                assert!(output == expected);
+                assert_eq!(
+                    cipher.decrypt_into(nonce, &expected, &tag, &mut output),
+                    Ok(())
+                );
+                assert!(output == plain);
+                for index in [0, len / 2, len + TAG_LEN - 1] {
+                    let mut changed = [&expected[..], &tag].concat();
+                    changed[index] ^= 1;
+                    let (changed, tag) = changed.split_last_chunk().unwrap();
+                    assert!(
+                        cipher
+                            .decrypt_into(nonce, changed, tag, &mut output)
+                            .is_err()
+                    );
+                }
+            }
+        }
     }
 }

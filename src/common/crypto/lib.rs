@@ -29,6 +29,7 @@ mod keystream;
 #[cfg(feature = "recorder")]
 mod recorder;
 mod stream;
+mod vaes;
 mod version_mac;
 
 pub use envelope::{Envelope, EnvelopeContext, EnvelopeKind, WrappedKey};
