@@ -15,6 +15,8 @@ use crate::upload_pool::{UNIT_LEN, UploadBuffer, UploadPool};
 
 /// Larger frames are written directly, if they are aligned.
 const MAX_GATHERED_FRAME_LEN: usize = 384 << 10;
+/// Holds four appends of 512 KiB with their frame headers, at any alignment.
+const BUFFER_LEN: usize = UNIT_LEN + 2 * ALIGNMENT;
 
 /// Bytes that are ready to be written.
 pub(super) enum Chunk {
@@ -64,7 +66,7 @@ impl Gatherer {
         let start = offset % ALIGNMENT;
         self.current = self
             .pool
-            .try_acquire_optional(UNIT_LEN)
+            .try_acquire_optional(BUFFER_LEN)
             .map(|buffer| GatherBuffer {
                 buffer,
                 start,
@@ -139,7 +141,8 @@ mod tests {
     fn large_unaligned_frames_are_gathered_if_they_fit() {
         let pool = UploadPool::default();
         assert_eq!(writes(&pool, 6, 524_320).len(), 2);
-        assert_eq!(writes(&pool, 2, UNIT_LEN + 2).len(), 2);
+        assert_eq!(writes(&pool, 8, 6 * SMALL_FRAME_LEN).len(), 2);
+        assert_eq!(writes(&pool, 2, BUFFER_LEN + 2).len(), 2);
     }
 
     #[test]
