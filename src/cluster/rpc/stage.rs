@@ -45,6 +45,7 @@ pub(crate) fn encode_begin(
         data_id: Some(request.data.to_bytes().into()),
         record_key: codec::encode_record_key(&request.record_key),
         row_position: request.row_position.map(u32::from),
+        batched_len: request.batched_len,
     })
 }
 
@@ -58,6 +59,7 @@ pub(crate) fn decode_begin(
         data: begin.data_id.ok_or_else(malformed_request)?.into(),
         record_key: parse_record_key(&begin.record_key)?,
         row_position: parse_row_position(begin.row_position)?,
+        batched_len: begin.batched_len,
     };
     Ok((target, request))
 }

@@ -160,6 +160,9 @@ pub struct StageRequest {
     /// ignores the file, because staging is not fenced and the drive may have moved meanwhile.
     /// `None` matches all positions.
     pub row_position: Option<u8>,
+    /// The length of all frames in bytes, for a file that no client waits for. The drive writes it
+    /// in one pass, and may delay its sync by two seconds to share that with other such files.
+    pub batched_len: Option<u64>,
 }
 
 impl StageRequest {
@@ -169,6 +172,7 @@ impl StageRequest {
             data,
             record_key,
             row_position: None,
+            batched_len: None,
         }
     }
 }

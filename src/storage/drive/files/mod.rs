@@ -36,6 +36,7 @@ mod staging;
 mod staging_queue;
 #[cfg(test)]
 mod staging_queue_tests;
+mod sync_group;
 mod syncs;
 #[cfg(test)]
 mod temp_dir;

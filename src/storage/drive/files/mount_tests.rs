@@ -79,16 +79,11 @@ fn read_only_mount_serves_reads() {
     {
         let root = DriveRoot::open(mounted.path(), &sample().identity).unwrap();
         let files = ShardFiles::open(&root, &keys(1, 2)).unwrap();
-        let file = files.create(data, &test_key()).unwrap();
-        files
-            .finish(
-                file,
-                None,
-                &[Bytes::from_static(b"frames")],
-                &mut AlignedBuffer::new(4096),
-                || false,
-            )
+        let mut file = files.create(data, &test_key()).unwrap();
+        let frames = [Bytes::from_static(b"frames")];
+        file.complete(&frames, &mut AlignedBuffer::new(4096))
             .unwrap();
+        files.finish(file, None, false, || false).unwrap();
         files
             .sync_directories(vec![files.publish(data, None, 1).unwrap()])
             .unwrap();

@@ -23,6 +23,16 @@ pub(super) struct OpenFile {
     pub(super) pattern: Mutex<ReadPattern>,
 }
 
+impl OpenFile {
+    pub(super) fn new(file: OwnedFd, frames_len: u64) -> Self {
+        Self {
+            file,
+            frames_len,
+            pattern: Mutex::default(),
+        }
+    }
+}
+
 /// An LRU cache of open files. Entries expire after `max_age`, so that the header of a frequently
 /// read file is verified again.
 #[derive(Debug)]

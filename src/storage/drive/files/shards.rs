@@ -12,7 +12,7 @@ use rustix::fs::AtFlags;
 use rustix::io::{Errno, pread, retry_on_intr};
 use types::DataId;
 
-use super::aligned::{self, AlignedBuffer};
+use super::aligned;
 use super::buffer_pool::BufferPool;
 use super::cache_fill::CacheFill;
 use super::directories::Directories;
@@ -59,6 +59,7 @@ struct StagedEntry {
     row_position: Option<u8>,
     frames_len: u64,
     staged_at: Instant,
+    keep_open: bool,
 }
 
 /// A published file whose directory entry is not durable until [`ShardFiles::sync_directories`].
@@ -138,8 +139,11 @@ impl ShardFiles {
         file.sync_early(&self.syncs)
     }
 
-    /// Appends the last frames, syncs the file and registers it for its commit. Replaces any file
-    /// already staged for the same data ID.
+    /// Syncs a complete file and registers it for its commit. Replaces any file already staged for
+    /// the same data ID.
+    ///
+    /// With `keep_open`, the file is cached when it is published, so that a repair can check it
+    /// without a seek.
     ///
     /// # Errors
     ///
@@ -147,14 +151,12 @@ impl ShardFiles {
     /// not replace one that a repair has staged meanwhile.
     pub(crate) fn finish(
         &self,
-        mut file: StagingFile,
+        file: StagingFile,
         row_position: Option<u8>,
-        frames: &[Bytes],
-        buffer: &mut AlignedBuffer,
+        keep_open: bool,
         is_abandoned: impl FnOnce() -> bool,
     ) -> Result<StagedShard, Error> {
         let data = file.data();
-        file.complete(frames, buffer)?;
         self.failpoints.hit("stage.before-sync");
         let (tmp_file, header) = file.sync(&self.syncs)?;
         // Loads the directory blocks that the committer needs to publish the file.
@@ -167,6 +169,7 @@ impl ShardFiles {
             row_position,
             frames_len: header.frames_len,
             staged_at: Instant::now(),
+            keep_open,
         };
         let replaced = self.staged.lock().insert(data, staged);
         // Delete the replaced file outside the lock.
@@ -222,7 +225,7 @@ impl ShardFiles {
     ) -> Result<PublishedFile, Error> {
         let staged = self.staged.lock().remove(&data);
         let staged = staged.filter(|staged| positions_match(staged.row_position, row_position));
-        let StagedEntry { tmp_file, .. } = staged.ok_or(Error::NotStaged(data))?;
+        let staged = staged.ok_or(Error::NotStaged(data))?;
         let PublishedFile { fan_out, directory } = self.sync_handle(data)?;
         let name = file_name((data, generation));
         match rustix::fs::statat(&directory, &name, AtFlags::SYMLINK_NOFOLLOW) {
@@ -230,12 +233,19 @@ impl ShardFiles {
             Err(Errno::NOENT) => {}
             Err(errno) => return Err(from_errno(errno)),
         }
-        tmp_file
+        staged
+            .tmp_file
             .rename(&directory, &name)
             .map_err(|errno| match errno {
                 Errno::NOENT => Error::NotStaged(data),
                 other => from_errno(other),
             })?;
+        if staged.keep_open
+            && let Ok(file) = fs_util::open_file(&directory, &name)
+        {
+            let file = OpenFile::new(file, staged.frames_len);
+            self.open_files.insert((data, generation), Arc::new(file));
+        }
         Ok(PublishedFile { fan_out, directory })
     }
 
@@ -448,11 +458,7 @@ impl ShardFiles {
                 "shard file header does not match the file name",
             ));
         }
-        let open = OpenFile {
-            file,
-            frames_len: header.frames_len,
-            pattern: Mutex::default(),
-        };
+        let open = OpenFile::new(file, header.frames_len);
         check_len(&open)?;
         Ok((open, header))
     }

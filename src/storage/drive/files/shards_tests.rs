@@ -60,10 +60,8 @@ impl Fixture {
                 .unwrap();
         }
         let last = Bytes::copy_from_slice(last);
-        let staged = self
-            .files
-            .finish(file, None, &[last], &mut buffer, || false)
-            .unwrap();
+        file.complete(&[last], &mut buffer).unwrap();
+        let staged = self.files.finish(file, None, false, || false).unwrap();
         assert_eq!(self.files.staged_len(data(number), None), Some(staged.len));
     }
 
@@ -116,10 +114,8 @@ fn aligned_and_unaligned_frames_read_back() {
             }
             file.append(&frames, &mut buffer).unwrap();
         }
-        fixture
-            .files
-            .finish(file, None, &[], &mut buffer, || false)
-            .unwrap();
+        file.complete(&[], &mut buffer).unwrap();
+        fixture.files.finish(file, None, false, || false).unwrap();
         fixture.files.publish(data(number), None, 1).unwrap();
         assert_eq!(fixture.read_all(number).unwrap(), expected, "{skew}");
     }
@@ -494,10 +490,8 @@ fn finished_file_keeps_no_preallocated_space() {
         file.append(&[Bytes::copy_from_slice(frame)], &mut buffer)
             .unwrap();
     }
-    fixture
-        .files
-        .finish(file, None, &[], &mut buffer, || false)
-        .unwrap();
+    file.complete(&[], &mut buffer).unwrap();
+    fixture.files.finish(file, None, false, || false).unwrap();
     fixture.files.publish(data(1), None, 1).unwrap();
     assert!(fixture.read_all(1).unwrap() == bytes);
     let allocated = rustix::fs::stat(fixture.path(1)).unwrap().st_blocks * 512;

@@ -4,7 +4,7 @@ use std::os::fd::OwnedFd;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use rustix::fs::{AtFlags, FallocateFlags, OFlags};
+use rustix::fs::{Advice, AtFlags, FallocateFlags, OFlags};
 use rustix::io::Errno;
 use types::DataId;
 
@@ -64,6 +64,8 @@ pub(crate) struct StagingFile {
     allocated: u64,
     // The bytes that follow `written`: at most one block.
     tail: Vec<u8>,
+    // The length of the frames according to the first block, once that is a header.
+    declared_len: Option<u64>,
 }
 
 impl StagingFile {
@@ -97,6 +99,7 @@ impl StagingFile {
             written: 0,
             allocated: 0,
             tail: vec![0; HEADER_LEN],
+            declared_len: None,
         })
     }
 
@@ -105,18 +108,38 @@ impl StagingFile {
         self.header.data_id
     }
 
+    /// Makes the header precede the first frames, so that it needs no second write if they total
+    /// `frames_len` bytes. Nothing must have been appended.
+    pub(super) fn declare_len(&mut self, frames_len: u64) -> Result<(), Error> {
+        let header = ShardHeader {
+            frames_len,
+            ..self.header.clone()
+        };
+        self.tail = encode(&header)?.to_vec();
+        self.declared_len = Some(frames_len);
+        Ok(())
+    }
+
     /// Allocates contiguous space for `len` more bytes and some beyond, so that concurrent uploads
     /// do not interleave on disk. Many files end after their first write, which is thus exempt.
     pub(super) fn preallocate(&mut self, len: usize) {
         let end = self.written + (self.tail.len() + len) as u64;
-        let has_space = || {
-            rustix::fs::fstatvfs(&self.file).is_ok_and(|disk| {
-                disk.f_bavail.saturating_mul(disk.f_frsize) >= PREALLOCATION_FREE_MIN
-            })
-        };
-        if self.written > 0 && end > self.allocated && has_space() {
-            self.allocated = end + self.written.clamp(PREALLOCATION_MIN, PREALLOCATION_MAX);
-            let len = self.allocated - self.written;
+        match self.declared_len {
+            Some(len) if self.written == 0 => self.allocate(len.saturating_add(HEADER_LEN as u64)),
+            None if self.written > 0 && end > self.allocated => {
+                self.allocate(end + self.written.clamp(PREALLOCATION_MIN, PREALLOCATION_MAX));
+            }
+            _ => {}
+        }
+    }
+
+    /// Allocates the file up to `end`, unless that would leave the disk short of space.
+    fn allocate(&mut self, end: u64) {
+        let len = end - self.written;
+        let free = rustix::fs::fstatvfs(&self.file)
+            .map_or(0, |disk| disk.f_bavail.saturating_mul(disk.f_frsize));
+        if free.saturating_sub(len) >= PREALLOCATION_FREE_MIN {
+            self.allocated = end;
             // This is only an optimization. The write reports a full or failed disk.
             let _ = rustix::fs::fallocate(&self.file, FallocateFlags::KEEP_SIZE, self.written, len);
         }
@@ -159,6 +182,31 @@ impl StagingFile {
         self.write_all(blocks, &[])?;
         self.tail.clear();
         self.tail.extend_from_slice(tail);
+        if !frames.is_empty() && self.has_declared_len() {
+            self.write_tail()?;
+        }
+        Ok(())
+    }
+
+    /// Starts the writeback of the last block if all frames are written. A delayed sync would need
+    /// a seek and a journal commit for it. That sync reports any failure.
+    pub(super) fn flush_tail(&self) {
+        if self.has_declared_len() && !self.tail.is_empty() {
+            let _ = rustix::fs::fadvise(&self.file, self.written, None, Advice::DontNeed);
+        }
+    }
+
+    fn has_declared_len(&self) -> bool {
+        self.declared_len == Some(self.header.frames_len)
+    }
+
+    /// Writes the partial last block through the page cache. Direct I/O cannot write it, and
+    /// padding would need a truncation.
+    fn write_tail(&mut self) -> Result<(), Error> {
+        if !self.tail.is_empty() {
+            self.disable_direct_io()?;
+            fs_util::write_all(&self.file, &self.tail, self.written).map_err(from_errno)?;
+        }
         Ok(())
     }
 
@@ -168,26 +216,16 @@ impl StagingFile {
         frames: &[Bytes],
         buffer: &mut AlignedBuffer,
     ) -> Result<(), Error> {
-        let rewrite_header = self.written > 0;
-        if !rewrite_header {
+        if self.written == 0 {
             // Nothing has been written yet, so write the final header together with the frames.
-            let added: usize = frames.iter().map(Bytes::len).sum();
-            let header = ShardHeader {
-                frames_len: added as u64,
-                ..self.header.clone()
-            };
-            self.tail = encode(&header)?.to_vec();
+            self.declare_len(frames.iter().map(Bytes::len).sum::<usize>() as u64)?;
         }
         self.append(frames, buffer)?;
-        if rewrite_header {
+        if !self.has_declared_len() {
             buffer.clear();
             buffer.fill(&encode(&self.header)?);
             self.write_at([buffer.split().0, &[]], 0)?;
-        }
-        if !self.tail.is_empty() {
-            // Direct I/O cannot write a partial block, and padding would need a truncation.
-            self.disable_direct_io()?;
-            fs_util::write_all(&self.file, &self.tail, self.written).map_err(from_errno)?;
+            self.write_tail()?;
         }
         let len = self.written + self.tail.len() as u64;
         if self.allocated > len {

@@ -16,6 +16,7 @@ use super::fair_queue::Lane;
 use super::gather::{Chunk, Gatherer};
 use super::shards::ShardFiles;
 use super::staging::StagingFile;
+use super::sync_group::{GroupMember, SyncGroup};
 use super::workers::{Scheduler, Submitter, ThreadBuffer, Workers};
 use crate::api::{DriveFuture, Error, ShardStager, StageRequest, StagedShard};
 use crate::upload_pool::UploadPool;
@@ -30,11 +31,14 @@ const MAX_TOTAL_QUEUED_KIB: u32 = MAX_QUEUED_KIB / 2 * 3;
 /// How many chunks a job takes. Each may keep a buffer of the upload pool in use for as long as the
 /// drive hangs.
 const BATCH_CHUNKS: usize = 2;
+/// A complete file waits for the rest of its sync group for one part in this many of the deadline.
+const GROUP_WAIT_DIVISOR: u32 = 5;
 
 /// Stages shard files on one drive. Its stagers keep working after it is dropped.
 pub(crate) struct StagingQueue {
     files: Arc<ShardFiles>,
     workers: Workers,
+    sync_group: Arc<SyncGroup>,
     pool: UploadPool,
     borrowed_bytes: usize,
     budget: Arc<Semaphore>,
@@ -60,6 +64,7 @@ impl StagingQueue {
         Self {
             files,
             workers: Workers::new("drive-stage", scheduler, Lane::Stage, MAX_WRITER_THREADS),
+            sync_group: Arc::default(),
             pool,
             borrowed_bytes,
             budget,
@@ -74,14 +79,22 @@ impl StagingQueue {
         if self.busy_for() >= self.deadline {
             return Err(Error::Timeout);
         }
+        let sync_group = request.batched_len.map(|_| Arc::clone(&self.sync_group));
+        let progress = Progress {
+            member: sync_group
+                .as_ref()
+                .map(|group| group.join(self.workers.submitter())),
+            ..Progress::default()
+        };
         let task = Arc::new(StagingTask {
             files: Arc::clone(&self.files),
             submitter: self.workers.submitter(),
             request,
-            progress: Mutex::default(),
+            progress: Mutex::new(progress),
         });
         Ok(Box::new(LocalShardStager {
             task,
+            sync_group,
             gatherer: Gatherer::new(self.pool.clone()),
             borrowed_bytes: self.borrowed_bytes,
             budgets: [self.owner_budget(), Arc::clone(&self.budget)],
@@ -107,6 +120,11 @@ impl StagingQueue {
         &self.workers
     }
 
+    #[cfg(test)]
+    pub(super) fn sync_group(&self) -> &SyncGroup {
+        &self.sync_group
+    }
+
     /// Returns how long the oldest running write or sync has taken so far.
     pub(crate) fn busy_for(&self) -> Duration {
         self.workers.busy_for()
@@ -126,6 +144,8 @@ struct Progress {
     queued: VecDeque<QueuedFrames>,
     file: Option<StagingFile>,
     end: Option<End>,
+    // Present while a batched file is being written.
+    member: Option<GroupMember>,
     // Whether a job is queued or running. There is at most one, to keep frames in order.
     scheduled: bool,
     failed: Option<Error>,
@@ -207,9 +227,13 @@ impl StagingTask {
         let frames = frames_of(&batch);
         file.preallocate(frames.iter().map(Bytes::len).sum());
         file.append(&frames, buffer.as_aligned_mut())?;
+        let is_batched = self.request.batched_len.is_some();
+        if is_batched {
+            file.flush_tail();
+        }
         // Release the permits and buffers before syncing.
         drop((frames, batch));
-        if self.progress.lock().end.is_some() {
+        if is_batched || self.progress.lock().end.is_some() {
             return Ok(file);
         }
         self.files.sync_early(file)
@@ -225,27 +249,44 @@ impl StagingTask {
         if reply_tx.is_closed() {
             return;
         }
-        let finished = self.ensure_file(file).and_then(|file| {
-            self.files.finish(
-                file,
-                self.request.row_position,
-                &frames_of(batch),
-                buffer.as_aligned_mut(),
-                || reply_tx.is_closed(),
-            )
+        let is_batched = self.request.batched_len.is_some();
+        let file = self.ensure_file(file).and_then(|mut file| {
+            let frames = frames_of(batch);
+            if is_batched {
+                file.preallocate(frames.iter().map(Bytes::len).sum());
+            }
+            file.complete(&frames, buffer.as_aligned_mut())?;
+            if is_batched {
+                file.flush_tail();
+            }
+            Ok(file)
         });
-        // A registered file stays even if nobody waits, because it may have replaced a repair's.
-        let _ = reply_tx.send(finished);
+        let member = self.progress.lock().member.take();
+        let member = member.filter(|_| file.is_ok());
+        let (files, position) = (Arc::clone(&self.files), self.request.row_position);
+        let sync = move || {
+            let is_abandoned = || reply_tx.is_closed();
+            let staged =
+                file.and_then(|file| files.finish(file, position, is_batched, is_abandoned));
+            // A registered file stays even if nobody waits, because it may have replaced a repair's.
+            let _ = reply_tx.send(staged);
+        };
+        match member {
+            Some(member) => member.sync_later(Box::new(sync)),
+            None => sync(),
+        }
     }
 
     fn ensure_file(&self, file: Option<StagingFile>) -> Result<StagingFile, Error> {
-        file.map_or_else(
-            || {
-                self.files
-                    .create(self.request.data, &self.request.record_key)
-            },
-            Ok,
-        )
+        if let Some(file) = file {
+            return Ok(file);
+        }
+        let request = &self.request;
+        let mut file = self.files.create(request.data, &request.record_key)?;
+        if let Some(len) = request.batched_len {
+            file.declare_len(len)?;
+        }
+        Ok(file)
     }
 }
 
@@ -270,6 +311,7 @@ impl Progress {
     fn fail(&mut self, error: Error) {
         self.queued.clear();
         self.file = None;
+        self.member = None;
         self.scheduled = false;
         if let Some(End::Finish(reply_tx)) = self.end.take() {
             let _ = reply_tx.send(Err(error.clone()));
@@ -285,6 +327,7 @@ fn frames_of(batch: &[QueuedFrames]) -> Vec<Bytes> {
 /// The [`ShardStager`] of a local drive.
 struct LocalShardStager {
     task: Arc<StagingTask>,
+    sync_group: Option<Arc<SyncGroup>>,
     gatherer: Gatherer,
     borrowed_bytes: usize,
     /// The owner's budget, then the drive's.
@@ -294,6 +337,19 @@ struct LocalShardStager {
 }
 
 impl LocalShardStager {
+    /// Awaits `reply`, and limits how long the file's sync waits for other files.
+    async fn await_sync<T>(&self, mut reply: impl Future<Output = T> + Unpin) -> T {
+        let Some(group) = &self.sync_group else {
+            return reply.await;
+        };
+        loop {
+            match timeout(self.deadline / GROUP_WAIT_DIVISOR, &mut reply).await {
+                Ok(reply) => return reply,
+                Err(_) => group.release(&self.task.submitter),
+            }
+        }
+    }
+
     async fn enqueue(&self, chunk: Chunk) -> Result<(), Error> {
         // Borrowed frames may be outside the upload pool, so fewer of their bytes fill the queue.
         let queue_len = MAX_QUEUED_KIB as usize * 1024;
@@ -346,7 +402,7 @@ impl ShardStager for LocalShardStager {
         });
         Box::pin(async move {
             submitted?;
-            match timeout(self.deadline, reply_rx).await {
+            match timeout(self.deadline, self.await_sync(reply_rx)).await {
                 Ok(Ok(finished)) => {
                     self.finished = true;
                     finished

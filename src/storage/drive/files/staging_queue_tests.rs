@@ -9,6 +9,7 @@ use types::{BucketId, DataId, ObjectKey};
 
 use super::identity::tests::{format_at, sample};
 use super::staging_queue::MAX_WRITER_THREADS;
+use super::sync_group::GROUP_LEN;
 use super::{DriveRoot, ShardFiles, StagingQueue, TempDir};
 use crate::api::{Error, ShardStager, StageRequest, StagedShard};
 use crate::encryption::tests::keys;
@@ -68,6 +69,28 @@ impl Fixture {
                 Arc::new(RecordKey::object(BucketId::from_u64(1), &key)),
             ))
             .unwrap()
+    }
+
+    /// Starts a batched file that declares `declared` bytes, and appends `len` bytes in two pieces.
+    async fn write_batched(&self, number: u8, declared: usize, len: usize) -> Box<dyn ShardStager> {
+        let key = RecordKey::object(BucketId::from_u64(1), &ObjectKey::parse("a").unwrap());
+        let request = StageRequest {
+            batched_len: Some(declared as u64),
+            ..StageRequest::new(data(number), Arc::new(key))
+        };
+        let mut stage = self.stages.begin(request).unwrap();
+        let mut frames = content(number, len);
+        stage.append(frames.split_to(len / 2)).await.unwrap();
+        stage.append(frames).await.unwrap();
+        stage
+    }
+
+    async fn wait_until_group_has(&self, files: usize) {
+        let since = Instant::now();
+        while self.stages.sync_group().waiting() != files {
+            assert!(since.elapsed() < LONG_TIMEOUT, "the files are not complete");
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
     }
 
     /// Polls for background cleanup, which sends no notification.
@@ -141,6 +164,69 @@ async fn concurrent_stagers_preserve_byte_order() {
         assert!(read == content(number, len(number)), "{number}");
     }
     fixture.wait_until_tmp_is_empty();
+}
+
+#[tokio::test]
+async fn batched_file_is_intact_whatever_length_it_declared() {
+    let fixture = Fixture::new(LONG_TIMEOUT);
+    let lens = [0, 10, 4096, 500_001, 1_000_002];
+    for (declared, len) in lens
+        .into_iter()
+        .flat_map(|one| lens.map(|other| (one, other)))
+    {
+        let stage = fixture.write_batched(1, declared, len).await;
+        assert_eq!(stage.finish().await.unwrap().len, len as u64);
+        fixture.files.publish(data(1), None, 0).unwrap();
+        assert!(fixture.files.is_open(data(1), 0));
+        fixture.files.clear_open_files();
+        assert_eq!(fixture.files.len(data(1), 0), Ok(len as u64));
+        assert!(fixture.files.read(data(1), 0, 0, len) == Ok(content(1, len)));
+        fixture.files.remove(data(1), 0).unwrap();
+    }
+}
+
+#[tokio::test]
+async fn batched_files_are_staged_only_by_the_sync_of_a_full_group() {
+    let fixture = Fixture::new(100 * LONG_TIMEOUT);
+    let _unfinished = fixture.write_batched(99, 20, 10).await;
+    let last_sync = fixture.files.syncs.last_sync();
+    let mut finishing = Vec::new();
+    for number in (0..).take(GROUP_LEN) {
+        fixture.wait_until_group_has(number.into()).await;
+        assert_eq!(fixture.files.syncs.last_sync(), last_sync);
+        let published = fixture.files.publish(data(0), None, 0);
+        assert_eq!(published.err(), Some(Error::NotStaged(data(0))));
+        let len = if number == 0 { 3 << 20 } else { 5_000 };
+        finishing.push(fixture.write_batched(number, len, len).await.finish());
+    }
+    for finished in finishing {
+        finished.await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn group_does_not_wait_for_cancelled_file_and_removes_abandoned_one() {
+    let fixture = Fixture::new(100 * LONG_TIMEOUT);
+    let cancelled = fixture.write_batched(1, 20, 10).await;
+    let abandoned = fixture.write_batched(2, 10, 10).await.finish();
+    let finished = fixture.write_batched(3, 10, 10).await.finish();
+    fixture.wait_until_group_has(2).await;
+    // A client's file does not join the group.
+    fixture.begin(4).finish().await.unwrap();
+    drop((abandoned, cancelled));
+    finished.await.unwrap();
+    for number in [3, 4] {
+        fixture.files.publish(data(number), None, 0).unwrap();
+    }
+    fixture.wait_until_tmp_is_empty();
+}
+
+#[tokio::test]
+async fn stalled_file_delays_its_group_for_less_than_the_deadline() {
+    let fixture = Fixture::new(Duration::from_secs(10));
+    let _stalled = fixture.write_batched(1, 20, 10).await;
+    let stage = fixture.write_batched(2, 10, 10).await;
+    stage.finish().await.unwrap();
 }
 
 #[tokio::test]

@@ -106,6 +106,7 @@ impl Position {
             data,
             record_key,
             row_position: u8::try_from(self.index).ok(),
+            batched_len: None,
         }
     }
 

@@ -342,6 +342,7 @@ impl KeyCopy {
                 data: extent.data,
                 record_key: Arc::clone(&self.record_key),
                 row_position: u8::try_from(self.position).ok(),
+                batched_len: None,
             })
             .await?;
         for (stripes, offset, len) in layout.windows(READ_LEN) {
