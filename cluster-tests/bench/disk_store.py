@@ -2,15 +2,18 @@
 
 import argparse
 import contextlib
+import dataclasses
 import json
+import math
 import os
 import pathlib
+import tempfile
 import time
 
 from bench.compare import configure
 from bench.deployment import BUCKET, Deployment, MinioDeployment
 from bench.report import BenchError
-from bench.row import MINIO
+from bench.row import LARGE, MINIO, size_text
 from harness.hard_disk import HardDisks
 
 PREFIX = "data/"
@@ -18,18 +21,36 @@ HEAL_SECONDS = 3600
 DEEP_SCAN = 2
 
 
+@dataclasses.dataclass(frozen=True)
+class Dataset:
+    """Objects of one size. With a `part_size`, they are multipart uploads."""
+
+    count: int
+    size: int
+    part_size: int | None = None
+
+    def scale(self, factor: float) -> Dataset:
+        return dataclasses.replace(self, count=max(round(self.count * factor), 4))
+
+    @property
+    def kind(self) -> str:
+        return size_text(self.size) + (f" in parts of {size_text(self.part_size)}" if self.part_size else "")
+
+    def __str__(self) -> str:
+        return f"{self.count:,} × {self.kind}"
+
+
 def choose_parity(drives):
     return min(drives // 2, 4)
 
 
 @contextlib.contextmanager
-def open_store(options, name, binary, size, count):
-    """Yields a running store with `count` objects, which were written in random order."""
+def open_store(options, name, binary, dataset):
+    """Yields a running store with the objects of `dataset`, which were written in random order."""
     parity = choose_parity(options.drives)
     deployment, kind = (MinioDeployment, MinioStore) if name == MINIO else (Deployment, Store)
     variables = {f"{name.upper()}_STORAGE_CLASS_STANDARD": f"EC:{parity}"}
-    options = argparse.Namespace(**vars(options) | {"dir": options.dir / str(size)})
-    options.dir.mkdir(exist_ok=True)
+    options = argparse.Namespace(**vars(options) | {"dir": pathlib.Path(tempfile.mkdtemp(dir=options.dir))})
     server = deployment(options, name, drives=options.drives, binary=binary, variables=variables)
     if options.metadata_ssd and name != MINIO:
         (server.home / "metadata").mkdir(parents=True)
@@ -37,8 +58,11 @@ def open_store(options, name, binary, size, count):
     with HardDisks(options.dir, [drive for _, drive in server.drives]) as disks, server:
         try:
             configure(server, "defaults", parity)
-            store = kind(server, disks, size, count)
-            server.run("put", **store.dataset, shuffle=0, ops=count, clients=min(max(count // 8, 1), 32))
+            store = kind(server, disks, dataset)
+            # More large uploads at once would only fragment the files.
+            clients = min(max(dataset.count // 8, 1), 4 if dataset.size >= LARGE else 32)
+            op = "multipart" if dataset.part_size else "put"
+            server.run(op, **store.dataset, part_size=dataset.part_size, shuffle=0, ops=dataset.count, clients=clients)
             yield store
         finally:
             # The deployment would otherwise delete every file through the emulator.
@@ -53,10 +77,11 @@ class Store:
     # Longer than the delay after which an idle drive flushes its index.
     quiet_seconds = 8
 
-    def __init__(self, server, disks, size, count):
-        self.server, self.disks, self.size, self.count = server, disks, size, count
+    def __init__(self, server, disks, dataset):
+        self.server, self.disks, self.size, self.count = server, disks, dataset.size, dataset.count
+        self.files_per_object = math.ceil(dataset.size / (dataset.part_size or dataset.size))
         self.port, self.replaced = server.ports[0], disks.members[-1]
-        self.dataset = {"prefix": PREFIX, "size": size, "keys": count}
+        self.dataset = {"prefix": PREFIX, "size": self.size, "keys": self.count}
 
     def stop(self):
         """Stops the server and empties the caches of its file systems."""
@@ -119,7 +144,10 @@ class Store:
 
     def wait_for_rebuild_start(self):
         """Returns the number of objects that remain to be rebuilt."""
-        return self.count - int(self.server.metric("minio_heal_objects_heal_total"))
+        # The metric advances in steps, which take seconds for large objects.
+        files = [path for pattern in ("tmp/*/*", "shards/*/*") for path in self.replaced.drive.glob(pattern)]
+        healed = self.server.metric("minio_heal_objects_heal_total")
+        return self.count - max(healed, len(files) / self.files_per_object)
 
     def wait_for_rebuild_end(self):
         def is_rebuilt():

@@ -1,6 +1,6 @@
 """Compares Sarsen with MinIO on emulated hard disks with cold caches. Requires root.
 
-Reports rates, and the seeks, flushes and bytes of each operation. Each object size has its own
+Reports rates, and the seeks, flushes and bytes of each operation. Each dataset has its own
 store, on one node with one erasure set.
 """
 
@@ -16,16 +16,19 @@ import typing
 
 from bench.compare import row_pattern
 from bench.deployment import find_program, require_success
-from bench.disk_store import PREFIX, choose_parity, open_store
+from bench.disk_store import PREFIX, Dataset, choose_parity, open_store
 from bench.report import BenchError, bold_if, number, progress, table, version
-from bench.row import LARGE, MINIO, SARSEN, SMALL, size_text
+from bench.row import LARGE, MINIO, SARSEN, SMALL
 from harness import BINARY, KIB, MIB
 from harness.failing_disk import BYTES_PER_SECOND, SEEK_SECONDS
 from harness.hard_disk import sum_counters
 from harness.isolation import enter_mount_namespace
 
-# Objects at scale 1, and clients, by object size.
-OBJECTS = {SMALL: 4000, 256 * KIB: 800, MIB: 400, 2 * MIB: 400, LARGE: 32}
+# The datasets at scale 1. In a rebuild of fewer shard files, fixed costs would dominate.
+TINY_OBJECTS, INLINE_OBJECTS, MIB_OBJECTS = Dataset(4000, SMALL), Dataset(800, 256 * KIB), Dataset(400, MIB)
+LARGE_OBJECTS, IDLE_OBJECTS = Dataset(32, LARGE), Dataset(400, 2 * MIB)
+REBUILT_OBJECTS, REBUILT_UPLOADS = Dataset(200, LARGE), Dataset(50, LARGE, 8 * MIB)
+# Clients by object size.
 CLIENTS = {SMALL: 64, 256 * KIB: 16, MIB: 16, 2 * MIB: 16, LARGE: 4}
 # The share of the disk's sequential rate for a rebuild, and of their own rate for clients meanwhile.
 REBUILD_TARGET, CLIENT_TARGET = 0.4, 0.5
@@ -146,7 +149,7 @@ class Row:
     """One workload. `target` is the lowest acceptable ratio to MinIO."""
 
     name: str
-    size: int
+    dataset: Dataset
     measure: typing.Callable
     target: int = 1
 
@@ -156,31 +159,32 @@ class Row:
 
     @property
     def label(self):
-        return self.name.format(size_text(self.size))
+        return self.name.format(self.dataset.kind)
 
 
 measure_busy_rebuild = functools.partial(measure_rebuild, with_clients=True)
-# Rows of one size share a store, so those that add or remove objects come last.
+# Rows of one dataset share a store, so those that add or remove objects come last.
 ROWS = [
-    Row("GET {}", SMALL, measure_get),
-    Row("LIST", SMALL, measure_list, target=3),
-    Row("Deep heal {}", SMALL, measure_deep_heal),
-    Row("Rebuild {}", SMALL, measure_rebuild, target=3),
-    Row("Rebuild {} with clients", SMALL, measure_busy_rebuild),
-    Row("PUT {}", SMALL, measure_put, target=3),
-    Row("Overwrite {}", SMALL, measure_overwrite),
-    Row("DELETE {}", SMALL, measure_delete),
-    Row("GET {}", 256 * KIB, measure_get),
-    Row("PUT {}", 256 * KIB, measure_put),
-    Row("GET {}", MIB, measure_get),
-    Row("PUT {}", MIB, measure_put),
-    Row("GET {}", LARGE, measure_get),
-    Row("Deep heal {}", LARGE, measure_deep_heal),
-    Row("Rebuild {}", LARGE, measure_rebuild),
-    Row("Rebuild {} with clients", LARGE, measure_busy_rebuild),
-    Row("PUT {}", LARGE, measure_put),
-    Row("Idle", 2 * MIB, measure_idle),
-    Row("Idle after a crash", 2 * MIB, functools.partial(measure_idle, after_crash=True)),
+    Row("GET {}", TINY_OBJECTS, measure_get),
+    Row("LIST", TINY_OBJECTS, measure_list, target=3),
+    Row("Deep heal {}", TINY_OBJECTS, measure_deep_heal),
+    Row("Rebuild {}", TINY_OBJECTS, measure_rebuild, target=3),
+    Row("Rebuild {} with clients", TINY_OBJECTS, measure_busy_rebuild),
+    Row("PUT {}", TINY_OBJECTS, measure_put, target=3),
+    Row("Overwrite {}", TINY_OBJECTS, measure_overwrite),
+    Row("DELETE {}", TINY_OBJECTS, measure_delete),
+    Row("GET {}", INLINE_OBJECTS, measure_get),
+    Row("PUT {}", INLINE_OBJECTS, measure_put),
+    Row("GET {}", MIB_OBJECTS, measure_get),
+    Row("PUT {}", MIB_OBJECTS, measure_put),
+    Row("GET {}", LARGE_OBJECTS, measure_get),
+    Row("Deep heal {}", LARGE_OBJECTS, measure_deep_heal),
+    Row("PUT {}", LARGE_OBJECTS, measure_put),
+    Row("Rebuild {}", REBUILT_OBJECTS, measure_rebuild),
+    Row("Rebuild {} with clients", REBUILT_OBJECTS, measure_busy_rebuild),
+    Row("Rebuild {}", REBUILT_UPLOADS, measure_rebuild),
+    Row("Idle", IDLE_OBJECTS, measure_idle),
+    Row("Idle after a crash", IDLE_OBJECTS, functools.partial(measure_idle, after_crash=True)),
 ]
 
 
@@ -194,10 +198,6 @@ def add_arguments(parser):
     parser.add_argument("--seconds", type=float, default=10, help="after which clients start no more requests")
     parser.add_argument("--idle-seconds", type=float, default=120, help="duration of each idle row")
     parser.add_argument("--jobs", type=int, default=1, help="stores to measure at once; more than 1 distorts rates")
-
-
-def count_objects(options, size):
-    return max(round(OBJECTS[size] * options.scale), 4)
 
 
 def compute_disk_limit(result):
@@ -248,11 +248,14 @@ def add_checks(report, row, by_name, names, drives):
         if "crash" in row.name:
             limit, text = min(limit, CRASH_TARGET), f"≤ MinIO and {CRASH_TARGET}"
         add("busy seconds of all disks", lambda it: it["busy_seconds"], text, lambda value: value <= limit)
-    if row.name.startswith("Rebuild") and row.size == LARGE:
+    if row.name.startswith("Rebuild") and row.dataset.size == LARGE:
         shard, floor = LARGE / (drives - choose_parity(drives)) / 1e6, REBUILD_TARGET * BYTES_PER_SECOND / 1e6
-        add("MB/s to the new drive", lambda it: it["rate"] * shard, f"≥ {floor:g}", lambda value: value >= floor)
+        # Clients take their share of the disks, and each part costs seeks of its own.
+        has_target = row.measure is measure_rebuild and not row.dataset.part_size
+        target = (f"≥ {floor:g}", lambda value: value >= floor) if has_target else ()
+        add("MB/s to the new drive", lambda it: it["rate"] * shard, *target)
     if row.measure is measure_busy_rebuild:
-        target = (f"≥ {CLIENT_TARGET}", lambda value: value >= CLIENT_TARGET) if row.size == LARGE else ()
+        target = (f"≥ {CLIENT_TARGET}", lambda value: value >= CLIENT_TARGET) if row.dataset.size == LARGE else ()
         add("share of their rate that clients keep", lambda it: it["client_share"], *target)
 
 
@@ -273,9 +276,9 @@ def write_report(report, results, names, drives):
     report.blocks.append(table(["Operation", "Seeks", "Flushes", "KiB read", "KiB written"], costs))
 
 
-def describe_setup(options, report, binaries, sizes):
+def describe_setup(options, report, binaries, datasets):
     parity = choose_parity(options.drives)
-    datasets = ", ".join(f"{count_objects(options, size):,} × {size_text(size)}" for size in sizes)
+    datasets = ", ".join(str(dataset.scale(options.scale)) for dataset in datasets)
     report.describe(
         f"One node with {options.drives} disks and the code {options.drives - parity}+{parity}. A seek or flush takes"
         f" {SEEK_SECONDS * 1000:g} ms, and data moves at {BYTES_PER_SECOND / 1e6:g} MB/s. The stores hold {datasets}."
@@ -293,10 +296,10 @@ def describe_setup(options, report, binaries, sizes):
 
 
 def measure_store(options, report, interrupted, name, binary, rows):
-    size = rows[0].size
-    progress(f"{name}: writing {count_objects(options, size):,} objects of {size_text(size)}")
+    dataset = rows[0].dataset.scale(options.scale)
+    progress(f"{name}: writing {dataset}")
     try:
-        with open_store(options, name, binary, size, count_objects(options, size)) as store:
+        with open_store(options, name, binary, dataset) as store:
             for row in itertools.takewhile(lambda _: not interrupted.is_set(), rows):
                 result = row.measure(options, store)
                 store.disks.set_delays(False)
@@ -306,7 +309,7 @@ def measure_store(options, report, interrupted, name, binary, rows):
                 progress(f"{name}: {row.label}: {rates}{costs}")
     except BenchError as error:
         progress(f"error: {error}")
-        report.fail(f"{name}, objects of {size_text(size)}: the measurement did not finish.")
+        report.fail(f"{name}, objects of {dataset.kind}: the measurement did not finish.")
 
 
 def run(options, report):
@@ -316,10 +319,10 @@ def run(options, report):
     names = [name for name in (SARSEN, MINIO) if name.lower() in options.servers]
     binaries = {name: find_program("minio", "minio-server") if name == MINIO else BINARY for name in names}
     selected = [row for row in ROWS if re.search(options.rows, row.label, re.I)]
-    by_size = {size: list(rows) for size, rows in itertools.groupby(selected, lambda row: row.size)}
-    describe_setup(options, report, binaries, by_size)
+    by_dataset = {key: list(rows) for key, rows in itertools.groupby(selected, lambda row: row.dataset)}
+    describe_setup(options, report, binaries, by_dataset)
     report.raw["rows"], interrupted = {}, threading.Event()
-    stores = [(name, binaries[name], rows) for rows in by_size.values() for name in names]
+    stores = [(name, binaries[name], rows) for rows in by_dataset.values() for name in names]
     with concurrent.futures.ThreadPoolExecutor(options.jobs) as pool:
         # An interrupt ends the main thread's row at once, but other threads finish theirs.
         run_all = pool.map if options.jobs > 1 else map

@@ -92,33 +92,35 @@ class Disk:
         self.size, self.model = os.fstat(self.image).st_size, model
 
     def serve(self):
+        # Allocating and copying a megabyte per request would take most of the emulator's time.
+        buffer = memoryview(bytearray(WRITE_MAX + 4096))
         while True:
             try:
-                request = os.read(self.device, WRITE_MAX + 4096)
+                request = buffer[: os.readv(self.device, [buffer])]
             except OSError as error:
                 if error.errno in (errno.EINTR, errno.ENOENT):
                     continue
                 return
             _, op, unique, node = struct.unpack_from("<IIQQ", request)
             try:
-                response = self.respond(op, node, request[40:])
+                response = self.respond(op, node, request[40:], buffer)
             except OSError as error:
                 response = -error.errno
             if response is None:
                 continue
             code, data = (response, b"") if isinstance(response, int) else (0, response)
             try:
-                os.write(self.device, struct.pack("<IiQ", 16 + len(data), code, unique) + data)
+                os.writev(self.device, [struct.pack("<IiQ", 16 + len(data), code, unique), data])
             except FileNotFoundError:
                 pass  # The caller was interrupted.
 
-    def respond(self, op, node, rest):
-        """Returns the reply: bytes, a negative errno, or None for no reply."""
+    def respond(self, op, node, rest, buffer):
+        """Returns the reply: bytes, a negative errno, or None for no reply. May overwrite `buffer`."""
         if op in (READ, WRITE):
             _, offset, size = struct.unpack_from("<QQI", rest)
             self.model.access("reads" if op == READ else "writes", offset, size)
             if op == READ:
-                return os.pread(self.image, size, offset)
+                return buffer[: os.preadv(self.image, [buffer[:size]], offset)]
             return struct.pack("<II", os.pwrite(self.image, rest[40 : 40 + size], offset), 0)
         if op == FSYNC:
             self.model.access("syncs", 0, 0)
@@ -140,7 +142,7 @@ class Disk:
                 0,
             )
         if op == LOOKUP:
-            if rest.rstrip(b"\0") != b"disk":
+            if bytes(rest).rstrip(b"\0") != b"disk":
                 return -errno.ENOENT
             return struct.pack("<QQQQII", DISK, 0, 3600, 3600, 0, 0) + self.attributes(DISK)
         if op in (GETATTR, SETATTR):
