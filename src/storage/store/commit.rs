@@ -234,9 +234,19 @@ pub(crate) async fn replicate_record(
     lease: Lease,
     payload: CommitPayload,
 ) -> u64 {
+    replicate_record_if_space(set, lease, payload).await.0
+}
+
+/// Like [`replicate_record`], and also returns the drives that rejected the record as full.
+pub(crate) async fn replicate_record_if_space(
+    set: &Arc<ErasureSet>,
+    lease: Lease,
+    payload: CommitPayload,
+) -> (u64, DriveMask) {
     let mut pending = PendingCommit::send(set, None, lease, payload, CommitEntries::default());
-    pending.drain_responses().await;
-    u64::try_from(pending.tally.acknowledged().len()).unwrap_or(0)
+    let full = pending.drain_responses().await;
+    let stored = u64::try_from(pending.tally.acknowledged().len()).unwrap_or(0);
+    (stored, full)
 }
 
 impl CommitHandle {
@@ -647,16 +657,21 @@ impl PendingCommit {
         self.close();
     }
 
-    /// Waits for all outstanding responses.
-    async fn drain_responses(&mut self) {
+    /// Waits for all outstanding responses. Returns the drives that rejected the record as full.
+    async fn drain_responses(&mut self) -> DriveMask {
+        let mut full = DriveMask::NONE;
         while !self.responses.is_empty() {
             for (drive_index, response) in self.responses.next(usize::MAX).await {
+                if response == Err(drive::Error::Full) {
+                    full.insert(drive_index);
+                }
                 match response {
                     Ok(ack) => self.on_ack(drive_index, ack),
                     Err(error) => self.on_error(drive_index, &error),
                 }
             }
         }
+        full
     }
 
     /// Rebuilds the shard files of the drives that lack them.

@@ -22,6 +22,7 @@ pub(crate) mod position;
 mod presumption;
 mod query;
 pub(crate) mod rebuilt;
+pub(crate) mod repair_budget;
 mod rescan;
 pub(crate) mod rows;
 pub(crate) mod services;

@@ -9,11 +9,13 @@ mod copy;
 pub(crate) mod inline;
 pub(crate) mod pieces;
 mod read_ahead;
+mod rebuild;
 pub(crate) mod staging;
 pub(crate) mod stream;
 pub(crate) mod unstage;
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use drive::{RecordKey, ShardRead, ShardReader};
@@ -26,6 +28,10 @@ use types::{DataId, Geometry, Slot};
 
 use crate::error::{Cause, Error};
 use crate::set::{ErasureSet, shard_state_from_error};
+
+/// How long a repair with long reads waits for any response before it queries additional drives.
+/// Those reads take longer than a client's, and queue behind them.
+const REPAIR_HEDGE_DELAY: Duration = Duration::from_secs(3);
 
 /// Reads and verifies the shards of one extent.
 #[derive(Clone)]
@@ -40,6 +46,8 @@ pub(crate) struct ExtentReader {
     pub(crate) layout: Layout,
     pub(crate) key: ShardKey,
     pub(crate) verification: Verification,
+    /// Whether it reads long windows in the background, whose latency says nothing about a drive.
+    has_long_reads: bool,
 }
 
 /// How the integrity of data is verified on a read.
@@ -61,6 +69,11 @@ impl ExtentReader {
     /// Returns the index of the drive that stores a shard.
     pub(crate) fn drive_of(&self, shard: usize) -> usize {
         placement::drive_of(u16::from(self.rotation), shard, self.geometry.drives())
+    }
+
+    /// Returns the shard that a drive stores.
+    fn shard_on(&self, drive_index: usize) -> usize {
+        placement::shard_on(self.rotation.into(), drive_index, self.geometry.drives())
     }
 
     /// Reads the data of a span, as consecutive chunks.
@@ -106,38 +119,20 @@ impl ExtentReader {
         reads.await.ok()?.ok()
     }
 
-    /// Returns the `wanted` shards of a stripe, reconstructed from any k shards. `sources` are
-    /// tried first.
-    pub(crate) async fn rebuild_stripe(
-        &self,
-        stripe: u64,
-        sources: &[usize],
-        wanted: &[usize],
-    ) -> Result<Vec<Bytes>, Error> {
-        // Drives that missed a metadata update are not among the sources, but have their files.
-        let others = (0..self.geometry.drives()).filter(|shard| !sources.contains(shard));
-        let first = sources.iter().copied().chain(others);
-        let first: Vec<usize> = first.take(self.geometry.data()).collect();
-        let mut found = self.fetch(stripe, &first, |_| false).await?;
-        self.rebuild_missing(stripe, &mut found, wanted)?;
-        wanted
-            .iter()
-            .map(|shard| found.get(*shard).cloned().flatten().ok_or(Error::Damaged))
-            .collect()
-    }
-
     /// Checks that a drive's shard file exists and is not truncated.
     pub(crate) async fn check_file(&self, drive_index: usize) -> ShardHealth {
         let Some(reader) = self.readers.get(drive_index) else {
             return ShardHealth::Unknown;
         };
-        let Some(offset) = self.layout.file_len().checked_sub(1) else {
+        let offset = self.layout.file_len();
+        if offset == 0 {
             return ShardHealth::Good;
-        };
+        }
+        // An empty read at the end checks the length without a seek.
         let read = ShardRead {
             data: self.data,
             offset,
-            len: 1,
+            len: 0,
             direct: false,
         };
         match reader.read(read).await {
@@ -167,11 +162,7 @@ impl ExtentReader {
 
     /// Reads a drive's entire shard file and verifies every frame.
     pub(crate) async fn verify(&self, drive_index: usize) -> ShardHealth {
-        let shard = placement::shard_on(
-            u16::from(self.rotation),
-            drive_index,
-            self.geometry.drives(),
-        );
+        let shard = self.shard_on(drive_index);
         for stripe in 0..self.layout.stripes() {
             if let Err(state) = self.read_shard(stripe, shard).await {
                 return state;
@@ -219,7 +210,12 @@ impl ExtentReader {
         while !done(&found) {
             // `first` may have fewer than k shards, so reconstruction can need several more.
             let shortfall = self.geometry.data() - found.iter().flatten().count();
-            match tokio::time::timeout(self.set.hedge.delay(), reads.next()).await {
+            let delay = if self.has_long_reads {
+                REPAIR_HEDGE_DELAY
+            } else {
+                self.set.hedge.delay()
+            };
+            match tokio::time::timeout(delay, reads.next()).await {
                 Ok(Some((shard, Ok(bytes)))) => {
                     pending.remove(self.drive_of(shard));
                     if let Some(slot) = found.get_mut(shard) {
@@ -265,11 +261,16 @@ impl ExtentReader {
             len: self.layout.frame_len(stripe),
             direct: false,
         };
-        let read = self.set.hedge.measure(
-            self.set.drives[self.drive_of(shard)].member().number.into(),
-            reader.read(read),
-        );
-        let frame = read.await.map_err(|error| {
+        let frame = if self.has_long_reads {
+            reader.read(read).await
+        } else {
+            let drive = self.set.drives[self.drive_of(shard)].member().number;
+            self.set
+                .hedge
+                .measure(drive.into(), reader.read(read))
+                .await
+        };
+        let frame = frame.map_err(|error| {
             tracing::debug!(%error, shard, "failed to read shard");
             shard_state_from_error(&error)
         })?;

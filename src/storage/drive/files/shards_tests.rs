@@ -502,9 +502,10 @@ fn finished_file_keeps_no_preallocated_space() {
 fn abandoned_file_does_not_replace_a_staged_one() {
     let fixture = Fixture::new();
     let mut buffer = AlignedBuffer::new(BUFFER_LEN);
-    let late = fixture.files.create(data(1), &test_key()).unwrap();
+    let mut late = fixture.files.create(data(1), &test_key()).unwrap();
     fixture.stage(1, &[], b"repair");
-    let finished = fixture.files.finish(late, None, &[], &mut buffer, || true);
+    late.complete(&[], &mut buffer).unwrap();
+    let finished = fixture.files.finish(late, None, false, || true);
     assert_eq!(finished, Err(Error::NotStaged(data(1))));
     assert_eq!(fixture.staged_file_count(), 1);
     fixture.files.publish(data(1), None, 1).unwrap();

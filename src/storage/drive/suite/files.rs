@@ -58,7 +58,13 @@ pub(super) async fn file_is_readable_after_stage_and_commit(factory: &mut impl D
         "staged is not visible"
     );
     harness.commit(&record_key, &builder).await;
-    for (offset, len) in [(0, content.len()), (0, 1), (4_095, 4_098), (70_000, 1)] {
+    for (offset, len) in [
+        (0, content.len()),
+        (0, 1),
+        (4_095, 4_098),
+        (70_000, 1),
+        (70_001, 0),
+    ] {
         let from = usize::try_from(offset).unwrap_or(0);
         let read = harness.read(data(1), offset, len).await;
         assert_eq!(
@@ -67,7 +73,7 @@ pub(super) async fn file_is_readable_after_stage_and_commit(factory: &mut impl D
             "{len} bytes at {offset}"
         );
     }
-    for (offset, len) in [(70_001, 1), (69_000, 2_000), (u64::MAX, 1)] {
+    for (offset, len) in [(70_001, 1), (70_002, 0), (69_000, 2_000), (u64::MAX, 1)] {
         let read = harness.read(data(1), offset, len).await;
         assert!(
             matches!(read, Err(Error::Corrupt(_))),

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use bytes::{Bytes, BytesMut};
 use drive::{DriveRecord, InlineFrames, Record, RecordKey, RecordsRequest, VersionSelector};
 use erasure::{FRAME_HEADER_LEN, FrameId, ShardKey};
-use futures_util::future::join_all;
 use futures_util::stream::{self, FuturesUnordered, StreamExt, TryStreamExt};
 use quorum::{DriveMask, ProtocolRule, ShardHealth, is_rule_disabled};
 use types::{
@@ -22,7 +21,8 @@ use crate::protocol::heal::HealDepth;
 use crate::record::metadata::{Extent, ObjectMetadata};
 use crate::set::key_locks::KeyGuard;
 use crate::set::leaseholder::Lease;
-use crate::set::{BufferBudget, DriveResponses, ErasureSet};
+use crate::set::repair_budget::RepairBudget;
+use crate::set::{DriveResponses, ErasureSet};
 use crate::shards::inline::{self, KeyRef};
 use crate::shards::missing_shards_error;
 
@@ -327,13 +327,7 @@ async fn rebuild_inline_frames(
     Ok((0..set.len()).map(frame).collect())
 }
 
-pub(crate) fn encode_frame(
-    key: &ShardKey,
-    extent: &Extent,
-    stripe: u64,
-    index: usize,
-    shard: &[u8],
-) -> Bytes {
+fn encode_frame(key: &ShardKey, extent: &Extent, stripe: u64, index: usize, shard: &[u8]) -> Bytes {
     let id = FrameId {
         stripe,
         shard: u8::try_from(index).unwrap_or(u8::MAX),
@@ -345,55 +339,20 @@ pub(crate) fn encode_frame(
     frame.freeze()
 }
 
-/// Rebuilds an extent's shard files on `targets`, and returns the drives that succeeded.
-///
-/// Heal passes a `budget` for read-ahead. Commits pass none, so that they never wait for it.
+/// Rebuilds an extent's shard files on `targets`, and returns the drives that succeeded. Only heal
+/// passes a `budget`.
 pub(crate) async fn rebuild_shard_files(
     set: &Arc<ErasureSet>,
     key_ref: &KeyRef,
     extent: &Extent,
     sources: DriveMask,
     targets: DriveMask,
-    budget: Option<&BufferBudget>,
+    budget: Option<&RepairBudget>,
 ) -> Result<DriveMask, Error> {
-    let mut shards = set.extent_reader(&key_ref.record_key, key_ref.slot, extent);
-    if let Some(budget) = budget {
-        shards = shards.with_read_ahead(budget).await;
-    }
-    let shard =
-        |drive_index| placement::shard_on(u16::from(extent.rotation), drive_index, set.len());
-    let indices: Vec<usize> = targets.iter().map(shard).collect();
-    let sources: Vec<usize> = sources.iter().map(shard).collect();
-    let open = |drive_index: usize| {
-        let drive = set.drives.get(drive_index).cloned();
-        let record_key = Arc::clone(&key_ref.record_key);
-        async move { drive?.stage(extent.data, record_key).await.ok() }
-    };
-    let mut stages = join_all(targets.iter().map(open)).await;
-    for stripe in 0..shards.layout.stripes() {
-        if stages.iter().all(Option::is_none) {
-            break;
-        }
-        let rebuilt = shards.rebuild_stripe(stripe, &sources, &indices).await?;
-        for ((stage, index), shard) in stages.iter_mut().zip(&indices).zip(rebuilt) {
-            let Some(writer) = stage else { continue };
-            let frame = encode_frame(&shards.key, extent, stripe, *index, &shard);
-            if writer.append(frame).await.is_err() {
-                *stage = None;
-            }
-        }
-    }
-    // The next repair can read while these files are synced.
-    drop(shards);
-    let finish = |stage: Option<Box<dyn drive::ShardStager>>| async move {
-        match stage {
-            Some(stage) => stage.finish().await.is_ok(),
-            None => false,
-        }
-    };
-    let finished = join_all(stages.into_iter().map(finish)).await;
-    let done = targets.iter().zip(finished).filter(|(_, done)| *done);
-    Ok(done.map(|(drive_index, _)| drive_index).collect())
+    let shards = set.extent_reader(&key_ref.record_key, key_ref.slot, extent);
+    shards
+        .rebuild_files(extent.number, sources, targets, budget)
+        .await
 }
 
 /// Returns the header for an update of a committed record. Inline shards are stored with each

@@ -1,16 +1,20 @@
 //! Heals multipart versions. Each part was committed separately, so parts can differ in their
 //! geometry and in the drives that lack them.
 
+use futures_util::StreamExt;
+use futures_util::stream::FuturesUnordered;
+use parking_lot::Mutex;
 use quorum::{DecidedRecord, DriveMask, HealPlan, ShardHealth};
-use types::{DataLocation, Geometry};
+use types::{DataLocation, Geometry, RecordKind};
 
 use crate::commit::rewrite::rebuild_shard_files;
-use crate::commit::{CommitPayload, replicate_record};
+use crate::commit::{CommitPayload, replicate_record_if_space};
 use crate::error::Error;
 use crate::heal::{HealMode, HealTarget};
-use crate::record::metadata::ObjectMetadata;
+use crate::record::metadata::{Extent, ObjectMetadata};
 use crate::set::DriveResponses;
 use crate::set::leaseholder::Lease;
+use crate::set::repair_budget::OPEN_EXTENTS;
 use crate::shards::unstage::UnsentFiles;
 
 /// The result of checking and repairing one version.
@@ -32,6 +36,25 @@ impl VersionRepair {
     pub(crate) fn is_readable(&self) -> bool {
         !self.lost && !self.unavailable
     }
+}
+
+/// The state that the concurrent repairs of a version's parts share.
+#[derive(Default)]
+struct PartsProgress {
+    /// Held while a part is checked, which reads from all drives.
+    check_turn: tokio::sync::Mutex<()>,
+    /// The drives that failed to stage a part. No sources are read for their later parts.
+    failed: Mutex<DriveMask>,
+}
+
+/// The result of checking one part and staging its missing files.
+struct PartRepair {
+    extent: Extent,
+    /// Its shards before the repair, by drive index.
+    state: Vec<ShardHealth>,
+    plan: HealPlan,
+    /// The drives on which its file is now staged.
+    rebuilt: DriveMask,
 }
 
 /// Whether fewer shards are known to be good than a read needs.
@@ -72,26 +95,32 @@ impl HealTarget<'_> {
         // A drive that received the record while lacking a part would look healthy to the next heal
         // scan.
         let mut incomplete = DriveMask::NONE;
-        let files = metadata.extents.iter();
-        for extent in files.filter(|extent| extent.data_location == DataLocation::File) {
-            let state = self.check_file_shards(extent, responses).await;
-            let plan = quorum::plan_part_heal(&responses.votes, extent.geometry, &state);
+        let progress = PartsProgress::default();
+        let mut extents = metadata.extents;
+        extents.retain(|extent| extent.data_location == DataLocation::File);
+        let mut extents = extents.into_iter();
+        // The parts are staged concurrently, so that their files share syncs.
+        let mut parts = FuturesUnordered::new();
+        loop {
+            while parts.len() < OPEN_EXTENTS
+                && let Some(extent) = extents.next()
+            {
+                parts.push(self.heal_part(extent, responses, targets, &progress));
+            }
+            let Some(part) = parts.next().await else {
+                break;
+            };
+            let PartRepair {
+                extent,
+                state,
+                plan,
+                rebuilt,
+            } = part?;
             repair.healthy &= plan == HealPlan::Healthy;
             match plan {
-                HealPlan::Repair {
-                    sources,
-                    targets: stale,
-                } => {
+                HealPlan::Repair { targets: stale, .. } => {
                     let stale = stale.intersection(targets);
                     repair.stale = repair.stale.union(stale);
-                    let writable = stale.intersection(set.writable_drives(version.header.kind));
-                    if self.mode == HealMode::DryRun || writable.is_empty() {
-                        incomplete = incomplete.union(stale);
-                        continue;
-                    }
-                    let budget = Some(&set.repair_budget);
-                    let rebuilt =
-                        rebuild_shard_files(set, key_ref, extent, sources, stale, budget).await?;
                     unsent.add(extent.data, rebuilt);
                     ready = ready.union(rebuilt);
                     incomplete = incomplete.union(stale.without(rebuilt));
@@ -112,6 +141,7 @@ impl HealTarget<'_> {
         repair.stale = repair.stale.union(rest).union(incomplete);
         let ready = ready.without(without_record.intersection(incomplete));
         if ready != DriveMask::NONE && self.mode == HealMode::Repair {
+            let sent = unsent.files_on(ready);
             unsent.keep_on(ready);
             let payload = CommitPayload {
                 record_key: std::sync::Arc::clone(&key_ref.record_key),
@@ -119,12 +149,55 @@ impl HealTarget<'_> {
                 inline: vec![None; set.len()],
                 ready,
             };
-            repair.repaired = replicate_record(set, lease, payload).await;
+            let (stored, full) = replicate_record_if_space(set, lease, payload).await;
+            repair.repaired = stored;
+            // After other failures the commit may still take effect, and would then lack its files.
+            for (data, drives) in sent {
+                unsent.add(data, drives.intersection(full));
+            }
         }
         if repair.healthy {
             set.leaseholder
                 .mark_fully_replicated(key_ref.slot, version.header.seq);
         }
         Ok(repair)
+    }
+
+    /// Checks a part, and stages its files on those of `targets` that lack them.
+    async fn heal_part(
+        &self,
+        extent: Extent,
+        responses: &DriveResponses,
+        targets: DriveMask,
+        progress: &PartsProgress,
+    ) -> Result<PartRepair, Error> {
+        let set = self.set;
+        let turn = progress.check_turn.lock().await;
+        let state = self.check_file_shards(&extent, responses).await;
+        drop(turn);
+        let plan = quorum::plan_part_heal(&responses.votes, extent.geometry, &state);
+        let mut rebuilt = DriveMask::NONE;
+        if let HealPlan::Repair {
+            sources,
+            targets: stale,
+        } = plan
+        {
+            let failed = *progress.failed.lock();
+            let writable = set.writable_drives(RecordKind::Object).without(failed);
+            let stale = stale.intersection(targets).intersection(writable);
+            if self.mode == HealMode::Repair && !stale.is_empty() {
+                let budget = Some(&set.repair_budget);
+                rebuilt = rebuild_shard_files(set, &self.key_ref, &extent, sources, stale, budget)
+                    .await?;
+                let mut failed = progress.failed.lock();
+                *failed = failed.union(stale.without(rebuilt));
+            }
+        }
+        Ok(PartRepair {
+            extent,
+            state,
+            plan,
+            rebuilt,
+        })
     }
 }

@@ -15,7 +15,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use quorum::DriveMask;
 use tokio::time::Instant;
-use types::{DataLocation, DriveId, Slot};
+use types::{DataLocation, DriveId, RecordHeader, Slot};
 
 use crate::error::Error;
 use crate::heal::forward::heal_tracked;
@@ -29,6 +29,9 @@ const STEP_KEYS_MAX: usize = 4096;
 const FIRST_STEP_KEYS: usize = 16;
 /// A step starts no further heal after this time.
 const STEP_TIME: Duration = Duration::from_millis(500);
+/// The same for the rebuild of large shard files. The disks are partly idle for half a second
+/// whenever a step starts and ends.
+const LARGE_REBUILD_STEP_TIME: Duration = Duration::from_secs(8);
 /// A batch may use this fraction of the upload pool's size, which follows the node's memory.
 const BATCH_MEMORY_DIVISOR: u64 = 16;
 /// The memory of a pending key in bytes, apart from its name.
@@ -41,6 +44,11 @@ const WEIGHT_IN_FLIGHT_MAX: u64 = 64;
 /// A key weighs one unit per this many bytes, up to [`KEY_WEIGHT_MAX`].
 const BYTES_PER_WEIGHT: u64 = 256 << 10;
 const KEY_WEIGHT_MAX: u64 = 16;
+/// The same for a rebuild of shard files, whose reads the repair budget limits. A drive needs many
+/// such files at once to share their syncs.
+const REBUILT_BYTES_PER_WEIGHT: u64 = 32 << 20;
+/// From this size in bytes on, a rebuild takes longer for an object's files than for its record.
+const LARGE_OBJECT_MIN: u64 = 4 << 20;
 
 /// A range of index keys.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -130,6 +138,8 @@ pub(super) struct PendingKey {
     pub(super) slot: Slot,
     disk_position: u64,
     weight: u64,
+    /// How long after its start a step may still take this key.
+    step_time: Duration,
 }
 
 impl PendingKey {
@@ -352,13 +362,32 @@ impl KeyPass {
             reader.has_malformed_key = true;
             return;
         };
-        let size = replicas.headers().map(|header| header.size).max();
+        let rebuilds_files = |header: &RecordHeader| {
+            self.kind != PassKind::Scrub && header.location != DataLocation::Inline
+        };
+        let weigh = |header: &RecordHeader| {
+            let weight = header.size / BYTES_PER_WEIGHT;
+            if rebuilds_files(header) {
+                weight.min((header.size / REBUILT_BYTES_PER_WEIGHT).max(2))
+            } else {
+                weight
+            }
+        };
+        let weight = replicas.headers().map(weigh).max().unwrap_or(0);
+        let is_large =
+            |header: &RecordHeader| rebuilds_files(header) && header.size >= LARGE_OBJECT_MIN;
+        let step_time = if replicas.headers().any(is_large) {
+            LARGE_REBUILD_STEP_TIME
+        } else {
+            STEP_TIME
+        };
         reader.bytes += replicas.record_key.len() + KEY_OVERHEAD;
         reader.keys.push(PendingKey {
             record_key: Arc::new(record_key),
             slot,
             disk_position: replicas.disk_position,
-            weight: (size.unwrap_or(0) / BYTES_PER_WEIGHT).clamp(1, KEY_WEIGHT_MAX),
+            weight: weight.clamp(1, KEY_WEIGHT_MAX),
+            step_time,
         });
     }
 
@@ -425,7 +454,7 @@ impl KeyPass {
     /// Heals the next keys. A heal starts as soon as another has ended, so a slow key delays only
     /// the end of the step.
     async fn heal_pending(&mut self) -> Vec<(PendingKey, Result<KeyHealReport, Error>)> {
-        let deadline = Instant::now() + STEP_TIME;
+        let started = Instant::now();
         let namespace = &self.part.namespace;
         let depth = if self.kind == PassKind::Scrub {
             HealDepth::Shards
@@ -437,10 +466,9 @@ impl KeyPass {
         let mut results = Vec::new();
         loop {
             while results.len() + running.len() < self.step_keys
-                && Instant::now() < deadline
-                && let Some(key) = self
-                    .pending
-                    .pop_if(|key| weight + key.weight <= WEIGHT_IN_FLIGHT_MAX)
+                && let Some(key) = self.pending.pop_if(|key| {
+                    weight + key.weight <= WEIGHT_IN_FLIGHT_MAX && started.elapsed() < key.step_time
+                })
             {
                 weight += key.weight;
                 running.push(async move {

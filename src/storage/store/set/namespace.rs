@@ -29,6 +29,7 @@ use crate::set::member::Member;
 use crate::set::position::Position;
 use crate::set::presumption::PresumptionDelay;
 use crate::set::rebuilt::RebuiltPosition;
+use crate::set::repair_budget::RepairBudget;
 use crate::set::rescan::RescanSlots;
 use crate::set::rows::{Rows, Table};
 use crate::set::services::StoreServices;
@@ -37,9 +38,9 @@ use crate::set::under_replicated::UnderReplicated;
 use crate::set::unhealed::UnhealedKeys;
 use crate::set::{BufferBudget, CommitSender, ErasureSet};
 
-/// The read-ahead memory per partition for repairs, and again for verification. It must cover two
-/// windows on each of 16 drives.
-const HEAL_READ_AHEAD_MIB: usize = 32;
+/// The read-ahead memory per partition for verification. It must cover two windows on each of 16
+/// drives.
+const VERIFY_READ_AHEAD_MIB: usize = 32;
 /// A drive stores the log positions of this many others.
 const PEERS_PER_DRIVE: usize = 16;
 
@@ -82,7 +83,7 @@ pub(crate) struct Namespace {
     pub(crate) presumption_delay: PresumptionDelay,
     /// Read-ahead memory for repairs. Verification has its own budget, so that neither waits for
     /// the other.
-    pub(crate) repair_budget: BufferBudget,
+    pub(crate) repair_budget: RepairBudget,
     pub(crate) verify_budget: BufferBudget,
     /// The resources of downloads, which all namespaces share.
     pub(crate) downloads: Arc<Downloads>,
@@ -153,7 +154,7 @@ impl Namespace {
         let member = |number| Arc::new(Member::new(shared.drives.get(number), id));
         let members = Vec::from_iter((0..).take(layout.drives.len()).map(member));
         let classes = layout.classes(parity);
-        let heal_mib = HEAL_READ_AHEAD_MIB * usize::from(layout.partitions);
+        let partitions = usize::from(layout.partitions);
         Self {
             deployment,
             id,
@@ -187,8 +188,8 @@ impl Namespace {
             rebuilt: parking_lot::Mutex::default(),
             slow_heals: SlowHeals::default(),
             presumption_delay: PresumptionDelay::default(),
-            repair_budget: BufferBudget::new(heal_mib),
-            verify_budget: BufferBudget::new(heal_mib),
+            repair_budget: RepairBudget::new(shared.services.upload_pool.clone(), partitions),
+            verify_budget: BufferBudget::new(VERIFY_READ_AHEAD_MIB * partitions),
             downloads: Arc::clone(&shared.downloads),
             background_commits,
             services: Arc::clone(&shared.services),

@@ -87,7 +87,20 @@ impl Position {
         data: DataId,
         record_key: Arc<RecordKey>,
     ) -> DriveFuture<Box<dyn ShardStager>> {
-        let request = self.stage_request(data, record_key);
+        self.stage_batched(data, record_key, None)
+    }
+
+    /// Like [`Self::stage`], with a [`StageRequest::batched_len`].
+    pub(crate) fn stage_batched(
+        &self,
+        data: DataId,
+        record_key: Arc<RecordKey>,
+        batched_len: Option<u64>,
+    ) -> DriveFuture<Box<dyn ShardStager>> {
+        let request = StageRequest {
+            batched_len,
+            ..self.stage_request(data, record_key)
+        };
         self.call(|drive, _| drive.stage(request))
     }
 

@@ -2,13 +2,14 @@
 //!
 //! Heal and scrub bypass the page cache, because a scrub must verify what is on disk and the data
 //! is not reused. That disables the kernel's read-ahead, and single frames are too short for a
-//! spinning disk.
+//! spinning disk. Their windows end at block boundaries, so that no block is read twice.
 //!
 //! Downloads combine frames wherever a read has to wait: for another node, each request costs more
 //! CPU time than a small frame does (decision 0064), and a disk needs long reads. Frames in the
 //! local page cache are read one by one, so that they are still in the CPU cache when they are used.
 
 use std::future::ready;
+use std::io::ErrorKind;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -26,12 +27,14 @@ use crate::idle_cores::MAX_JOBS;
 use crate::set::{BufferBudget, ErasureSet};
 use crate::shards::{ExtentReader, ShardReaders};
 
-/// The size of a window in bytes, and the unit of a [`BufferBudget`]. A repair rounds it up to whole
+/// The size of a window in bytes, and the unit of a [`BufferBudget`]. A scrub rounds it up to whole
 /// frames. A download rounds it down, so that a response fits one HTTP/2 frame and is not copied.
 const WINDOW_LEN: usize = 1 << 20;
 /// The size of a download's first window, before it is rounded up to whole frames. Each further one
 /// is twice as long, so a client that stalls or disconnects early costs little.
 pub(super) const MIN_WINDOW_LEN: usize = 256 << 10;
+/// The unit of direct I/O in bytes.
+pub(super) const BLOCK_ALIGNMENT: usize = 4096;
 /// How far apart the frames are that a reader requests concurrently.
 const MAX_REORDER: u64 = MAX_JOBS as u64;
 
@@ -54,6 +57,7 @@ pub(super) struct ReadAhead {
 enum Purpose {
     /// Windows have a fixed size and bypass the page cache. Their memory is reserved in advance.
     Repair {
+        window_frames: u64,
         _permit: Option<OwnedSemaphorePermit>,
     },
     /// Each window takes its bytes from `memory`. Without them, frames are read one by one.
@@ -81,9 +85,36 @@ struct DriveWindows {
 struct Window {
     frames: Range<u64>,
     unread: u64,
-    /// The file offset of the first frame.
+    /// The file offset of `bytes`.
     offset: u64,
     bytes: Shared<DriveFuture<Bytes>>,
+    /// The start of the first frame, if the previous window has read it.
+    head: Option<Shared<DriveFuture<Bytes>>>,
+}
+
+impl Window {
+    /// Returns a copy of the bytes from the file offset `start` on.
+    fn tail(&self, start: u64) -> Shared<DriveFuture<Bytes>> {
+        let pos = usize::try_from(start - self.offset).unwrap_or(usize::MAX);
+        let copy = move |bytes: Bytes| Bytes::copy_from_slice(bytes.get(pos..).unwrap_or_default());
+        self.bytes.clone().map_ok(copy).boxed().shared()
+    }
+
+    /// Returns one of the frames. It is too short if the drive's response was.
+    async fn into_frame(self, frame: ShardRead) -> Result<Bytes, Error> {
+        let bytes = self.bytes.await?;
+        let pos = |offset: u64| {
+            let pos = usize::try_from(offset.saturating_sub(self.offset));
+            pos.unwrap_or(usize::MAX).min(bytes.len())
+        };
+        let rest = bytes.slice(pos(frame.offset)..pos(frame.offset + frame.len as u64));
+        if frame.offset >= self.offset {
+            return Ok(rest);
+        }
+        // Without its head, the frame is read again alone.
+        let head = self.head.ok_or(Error::Io(ErrorKind::NotFound))?.await?;
+        Ok(Bytes::from([&head[..], &rest[..]].concat()))
+    }
 }
 
 /// The bytes of a window, which count against the budget until their last slice is dropped.
@@ -100,19 +131,36 @@ impl AsRef<[u8]> for ChargedBytes {
 
 impl ExtentReader {
     /// Enables read-ahead for a sequential read of all stripes. Waits until `budget` has capacity.
-    pub(crate) async fn with_read_ahead(mut self, budget: &BufferBudget) -> Self {
+    pub(crate) async fn with_read_ahead(self, budget: &BufferBudget) -> Self {
         // Each drive has one window in use and one in flight, so that it reads without a pause.
         let bytes = self.layout.file_len().min(2 * WINDOW_LEN as u64) * self.readers.len() as u64;
         let windows = bytes.div_ceil(WINDOW_LEN as u64);
         let permit = Arc::clone(&budget.0).acquire_many_owned(u32::try_from(windows).unwrap_or(1));
-        let _permit = permit.await.ok();
+        let frames = WINDOW_LEN.div_ceil(self.layout.frame_len(0).max(1));
+        self.with_repair_windows(frames as u64, permit.await.ok())
+    }
+
+    /// Like [`Self::with_read_ahead`], with windows of this many frames whose memory is reserved.
+    pub(super) fn with_repair_windows(
+        mut self,
+        window_frames: u64,
+        _permit: Option<OwnedSemaphorePermit>,
+    ) -> Self {
+        self.has_long_reads = self.layout.stripes() > 1;
         let extent = PlannedExtent {
             data: self.data,
             layout: self.layout,
             stripes: 0..self.layout.stripes(),
         };
-        self.readers =
-            ReadAhead::new(self.readers, [extent], Purpose::Repair { _permit }).readers_of(0);
+        self.readers = ReadAhead::new(
+            self.readers,
+            [extent],
+            Purpose::Repair {
+                window_frames,
+                _permit,
+            },
+        )
+        .readers_of(0);
         self
     }
 }
@@ -208,7 +256,12 @@ impl ReadAhead {
         let window = windows.find(|window| window.frames.contains(&frame));
         let window = window.map(|window| {
             window.unread -= 1;
-            window.clone()
+            // The head keeps the previous window in memory, and serves only one frame.
+            let head = window.head.take();
+            Window {
+                head,
+                ..window.clone()
+            }
         });
         let is_needed = |old: &Window| old.unread > 0 && old.frames.end + MAX_REORDER > frame;
         state.windows.retain(is_needed);
@@ -230,8 +283,19 @@ impl ReadAhead {
         let rest = extent.stripes.contains(&stripe);
         let rest = rest.then_some(stripe..extent.stripes.end)?;
         let frames = self.window_frames(&extent.layout, rest, state.next_len);
-        let offset = extent.layout.frame_offset(stripe);
-        let len = u32::try_from(extent.layout.frame_offset(stripe + frames) - offset).ok()?;
+        let mut offset = extent.layout.frame_offset(stripe);
+        let mut end = extent.layout.frame_offset(stripe + frames);
+        let mut head = None;
+        if self.is_repair() {
+            let align = |offset: u64| offset.next_multiple_of(BLOCK_ALIGNMENT as u64);
+            let previous = state.windows.last().filter(|last| last.frames.end == frame);
+            if let Some(previous) = previous.filter(|_| align(offset) < end) {
+                head = Some(previous.tail(offset));
+                offset = align(offset);
+            }
+            end = align(end).min(extent.layout.file_len());
+        }
+        let len = u32::try_from(end - offset).ok()?;
         let (_permit, is_remote) = match &self.purpose {
             Purpose::Repair { .. } => (None, false),
             Purpose::Download { memory, remote } => {
@@ -259,6 +323,7 @@ impl ReadAhead {
             unread: frames,
             offset,
             bytes,
+            head,
         });
         Some(())
     }
@@ -267,8 +332,9 @@ impl ReadAhead {
     fn window_frames(&self, layout: &Layout, rest: Range<u64>, len: usize) -> u64 {
         let frame_len = layout.frame_len(0).max(1);
         let rest_frames = rest.end - rest.start;
-        let Purpose::Download { memory, .. } = &self.purpose else {
-            return rest_frames.min(WINDOW_LEN.div_ceil(frame_len) as u64);
+        let memory = match &self.purpose {
+            Purpose::Repair { window_frames, .. } => return rest_frames.min(*window_frames),
+            Purpose::Download { memory, .. } => memory,
         };
         // The windows of all drives take at most half of the free memory, so they shrink as more
         // downloads run.
@@ -330,12 +396,10 @@ impl ShardReader for WindowReader {
             return read_ahead.read_alone(drive, frame);
         };
         Box::pin(async move {
-            let pos = usize::try_from(frame.offset - window.offset).unwrap_or(0);
-            let has_other_frames = window.frames.end - window.frames.start > 1;
-            match window.bytes.await {
-                Ok(bytes) if bytes.len() >= pos + frame.len => {
-                    Ok(bytes.slice(pos..pos + frame.len))
-                }
+            let has_other_frames =
+                window.frames.end - window.frames.start > 1 || frame.offset < window.offset;
+            match window.into_frame(frame).await {
+                Ok(bytes) if bytes.len() == frame.len => Ok(bytes),
                 Ok(_) => Err(Error::Corrupt("drive returned fewer bytes than requested")),
                 // Retry the frame alone, so that a bad sector affects only its own frame.
                 Err(Error::Corrupt(_) | Error::Io(_)) if has_other_frames => {

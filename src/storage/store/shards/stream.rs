@@ -76,6 +76,7 @@ impl ErasureSet {
             set: Arc::clone(self),
             readers,
             verification: Verification::FrameChecksums,
+            has_long_reads: false,
             record_key: Arc::clone(record_key),
             slot,
             data: extent.data,

@@ -89,6 +89,12 @@ impl<'a> UnsentFiles<'a> {
         self.files.push((data, drives));
     }
 
+    /// Returns the files, each with those of `drives` that it is staged on.
+    pub(crate) fn files_on(&self, drives: DriveMask) -> Vec<(DataId, DriveMask)> {
+        let restrict = |(data, staged): &(DataId, DriveMask)| (*data, staged.intersection(drives));
+        self.files.iter().map(restrict).collect()
+    }
+
     /// Leaves the files on these drives to a commit.
     pub(crate) fn keep_on(&mut self, kept: DriveMask) {
         for (_, drives) in &mut self.files {

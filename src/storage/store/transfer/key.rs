@@ -17,7 +17,7 @@ use futures_util::stream::FuturesUnordered;
 use quorum::DriveMask;
 use types::{DataId, DataLocation, RecordHeader, SequenceNumber};
 
-use crate::commit::rewrite::{encode_frame, fetch_record};
+use crate::commit::rewrite::fetch_record;
 use crate::error::{Cause, Error};
 use crate::protocol::heal::HealDepth;
 use crate::record::header_only;
@@ -355,7 +355,6 @@ impl KeyCopy {
                 if row.verify_frame(stripe, shard, &frame).is_none() {
                     frame = Box::pin(recover_frame(
                         &row,
-                        extent,
                         (stripe, shard),
                         read(layout.frame_offset(stripe), layout.frame_len(stripe)).await,
                     ))
@@ -371,7 +370,6 @@ impl KeyCopy {
 /// Returns the best available content of a frame, given the result of reading it alone.
 async fn recover_frame(
     row: &ExtentReader,
-    extent: &Extent,
     (stripe, shard): (u64, usize),
     read: Result<Bytes, drive::Error>,
 ) -> Result<Bytes, TransferError> {
@@ -380,14 +378,8 @@ async fn recover_frame(
     {
         return Ok(frame.clone());
     }
-    match (row.rebuild_stripe(stripe, &[], &[shard]).await, read) {
-        (Ok(shards), _) => Ok(encode_frame(
-            &row.key,
-            extent,
-            stripe,
-            shard,
-            shards.first().ok_or(Error::Damaged)?,
-        )),
+    match (row.rebuild_frame(stripe, shard).await, read) {
+        (Ok(frame), _) => Ok(frame),
         (Err(Error::Damaged), Err(error)) if error.is_unreadable() => Err(
             TransferError::Unreadable(row.set.object_name(&row.record_key)),
         ),

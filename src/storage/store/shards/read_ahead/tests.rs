@@ -13,20 +13,25 @@ struct FakeDrive {
     bad_stripe: Option<u8>,
     /// The extent, the number of frames and the `direct` flag of each read.
     reads: Arc<Mutex<Vec<(u8, usize, bool)>>>,
+    ranges: Arc<Mutex<Vec<Range<u64>>>>,
 }
 
 impl ShardReader for FakeDrive {
     fn read(&self, read: ShardRead) -> DriveFuture<Bytes> {
         assert!(read.offset + read.len as u64 <= self.layout.file_len());
         let frame_len = self.layout.frame_len(0);
-        let frames = read.len.div_ceil(frame_len);
+        let end = read.offset + read.len as u64;
+        let stripe_at = |offset: u64| u8::try_from(offset / frame_len as u64).unwrap();
+        let stripes = Vec::from_iter(stripe_at(read.offset)..=stripe_at(end - 1));
+        let ends_in_frame = end < self.layout.frame_offset(u64::from(stripe_at(end - 1)) + 1);
+        let frames = stripes.len() - usize::from(ends_in_frame);
         let extent = read.data.to_bytes()[0];
         self.reads.lock().push((extent, frames, read.direct));
-        let first = u8::try_from(read.offset / frame_len as u64).unwrap();
-        let stripes: Vec<u8> = (first..).take(frames).collect();
+        self.ranges.lock().push(read.offset..end);
         let is_bad = self.bad_stripe.is_some_and(|bad| stripes.contains(&bad));
         let frames: Vec<_> = stripes.iter().map(|byte| vec![*byte; frame_len]).collect();
-        let bytes = Bytes::from(frames.concat()).slice(..read.len);
+        let start = usize::try_from(read.offset).unwrap() % frame_len;
+        let bytes = Bytes::from(frames.concat()).slice(start..start + read.len);
         let waits = *self.waits.lock();
         Box::pin(async move {
             if waits {
@@ -45,6 +50,7 @@ impl FakeDrive {
             waits: Arc::default(),
             bad_stripe: None,
             reads: Arc::default(),
+            ranges: Arc::default(),
         }
     }
 
@@ -91,6 +97,13 @@ fn download(memory: &Arc<Semaphore>, remote: DriveMask) -> Purpose {
     Purpose::Download { memory, remote }
 }
 
+fn repair(window_frames: u64) -> Purpose {
+    Purpose::Repair {
+        window_frames,
+        _permit: None,
+    }
+}
+
 fn memory(mib: usize) -> Arc<Semaphore> {
     Arc::new(Semaphore::new(mib << 20))
 }
@@ -101,10 +114,25 @@ async fn reads_in_windows_and_bad_sector_affects_one_frame() {
         bad_stripe: Some(5),
         ..FakeDrive::new(4, 9 * MIB + 5)
     };
-    let read_ahead = drive.read_ahead(1, Purpose::Repair { _permit: None });
+    let read_ahead = drive.read_ahead(1, repair(4));
     drive.read_frames(&read_ahead, 0, 0..10).await;
     assert!(drive.reads.lock().iter().all(|(_, _, direct)| *direct));
-    assert_eq!(drive.take_frame_counts(), [4, 4, 2, 1, 1, 1, 1]);
+    // The first frame of the third window starts in the last block of the second.
+    assert_eq!(drive.take_frame_counts(), [4, 4, 2, 1, 1, 1, 1, 1]);
+}
+
+#[tokio::test(start_paused = true)]
+async fn repair_reads_each_block_once() {
+    for (window_frames, reads) in [(3, 4), (4, 3), (5, 2), (10, 1)] {
+        let drive = FakeDrive::new(12, 9 * MIB + 99_999);
+        let read_ahead = drive.read_ahead(1, repair(window_frames));
+        drive.read_frames(&read_ahead, 0, 0..10).await;
+        let ranges = drive.ranges.lock();
+        assert_eq!(ranges.len(), reads);
+        for pair in ranges.windows(2) {
+            assert!(pair[0].end == pair[1].start && pair[0].end.is_multiple_of(4096));
+        }
+    }
 }
 
 #[tokio::test(start_paused = true)]

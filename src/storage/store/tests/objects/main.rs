@@ -42,6 +42,7 @@ mod parity;
 mod queue;
 mod races;
 mod rebuild;
+mod rebuild_files;
 mod redundancy;
 mod reencode;
 mod relocation;
