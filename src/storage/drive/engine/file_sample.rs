@@ -21,6 +21,9 @@ const POSITIONS: usize = 16;
 const FILES_PER_POSITION: usize = 2;
 /// Files to check at the start of the index, which are all files of a small drive.
 const FILES_AT_START: usize = 127;
+/// Files whose header is verified, which reveals the files of another drive. Each costs a seek,
+/// whereas one read returns the inodes of many files.
+const VERIFIED_FILES: usize = 2;
 /// Index entries to search for files at each position.
 const ENTRIES_PER_POSITION: usize = 1024;
 /// A slow disk ends the sample after this long, well before the request times out.
@@ -54,12 +57,12 @@ impl EngineState {
         // The other positions may be far from any file if most objects are inline.
         let file_keys = self.file_keys(&tree)?;
         let at_files = file_keys.iter().map(|key| (key.as_slice(), 1));
-        let mut has_checked_file = false;
+        let mut checked = 0;
         for (start, mut files) in at_files.chain(spread).chain([first]) {
             let mut iter = tree.iter_from(start)?;
             for _ in 0..ENTRIES_PER_POSITION {
                 if started.elapsed() > TIME_LIMIT {
-                    return Ok(has_checked_file);
+                    return Ok(checked > 0);
                 }
                 let Some((key, value)) = iter.next_entry()?.filter(|_| files > 0) else {
                     break;
@@ -74,9 +77,10 @@ impl EngineState {
                 };
                 for data in self.files_of(&value).into_iter().take(files) {
                     files -= 1;
-                    has_checked_file = true;
+                    checked += 1;
+                    let has_file = self.has_file(data, checked <= VERIFIED_FILES);
                     // The record may have been removed since the iterator read it.
-                    if !self.has_file(data) && self.is_location_current(filter_key(key), &value)? {
+                    if !has_file && self.is_location_current(filter_key(key), &value)? {
                         // A full scan alone may sample other files and find them all.
                         self.file_loss_reported
                             .call_once(|| self.root.set_lost_files());
@@ -101,8 +105,11 @@ impl EngineState {
         }
     }
 
-    fn has_file(&self, data: DataId) -> bool {
-        let generation = self.generation(data, ReadMode::Point);
-        generation.is_ok_and(|generation| self.shards.len(data, generation).is_ok())
+    fn has_file(&self, data: DataId, verify_header: bool) -> bool {
+        match self.generation(data, ReadMode::Point) {
+            Ok(generation) if verify_header => self.shards.len(data, generation).is_ok(),
+            Ok(generation) => self.shards.exists(data, generation),
+            Err(_) => false,
+        }
     }
 }

@@ -241,3 +241,22 @@ fn summary_covers_each_namespace_separately() {
     assert_eq!(scan_above(&view(&drive, 1), 500), (Vec::new(), 1));
     assert_eq!(scan_above(&view(&drive, 1), 499).0.len(), 1);
 }
+
+#[test]
+fn file_sample_reads_two_headers_and_still_finds_an_emptied_file() {
+    let dir = formatted_dir();
+    let drive = open(dir.path());
+    let put = |sequence: u64| runtime().block_on(put_file(&drive, &sequence.to_string(), sequence));
+    let paths = Vec::from_iter((1..=9).map(put));
+    let has_watermarks = || {
+        let marks = drive.shared.heal_watermarks().unwrap();
+        marks.iter().next().is_some()
+    };
+    assert!(has_watermarks());
+    let shards = &drive.shared.shards;
+    let files = (0..=u8::MAX).flat_map(|fan_out| shards.list_fan_out(fan_out).unwrap());
+    let opened = files.filter(|(data, generation)| shards.is_open(*data, *generation));
+    assert_eq!(opened.count(), 2);
+    std::fs::write(dir.path().join(&paths[8]), b"").unwrap();
+    assert!(!has_watermarks());
+}

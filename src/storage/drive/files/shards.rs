@@ -419,6 +419,15 @@ impl ShardFiles {
         Err(Error::Io(std::io::ErrorKind::AlreadyExists))
     }
 
+    /// Returns whether a published file exists and is long enough for a header. Reads only its inode.
+    pub(crate) fn exists(&self, data: DataId, generation: u32) -> bool {
+        let directory = self.retry_on_fd_limit(|| self.open_fan_out(fan_out(data)));
+        let name = file_name((data, generation));
+        directory
+            .and_then(|directory| rustix::fs::statat(directory, name, AtFlags::SYMLINK_NOFOLLOW))
+            .is_ok_and(|stat| usize::try_from(stat.st_size).is_ok_and(|len| len >= HEADER_LEN))
+    }
+
     /// Returns whether a file is open, so that [`ShardFiles::len`] need not read its header.
     pub(crate) fn is_open(&self, data: DataId, generation: u32) -> bool {
         self.open_files.get((data, generation)).is_some()
