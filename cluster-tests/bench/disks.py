@@ -121,6 +121,7 @@ def measure_rebuild(options, store, with_clients=False):
         finally:
             done.set()
     result = measurement.finish(has_writes=True)
+    result["new_disk"] = store.disks.count_since(measurement.before)[-1]._asdict()
     store.verify_shards()
     if with_clients:
         store.disks.set_delays(True)
