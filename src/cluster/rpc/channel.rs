@@ -39,8 +39,9 @@ const BACKOFF_MIN: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// Interval between lookups while a connection uses an address that did not resolve.
 const LOOKUP_RETRY_INTERVAL: Duration = Duration::from_secs(5);
-/// Interval between HTTP/2 keep-alive pings.
-const PING_INTERVAL: Duration = Duration::from_secs(1);
+/// The silence after which a connection is pinged. It exceeds the interval of the probes, whose
+/// responses therefore replace the pings of the control connection.
+const PING_INTERVAL: Duration = Duration::from_millis(1050);
 
 /// Maximum message size. It must fit a shard frame or a complete version record.
 pub(crate) const MESSAGE_LEN_MAX: usize = 4 << 20;
@@ -69,8 +70,8 @@ impl TrafficClass {
     /// Returns the keep-alive timeout. A ping queues behind data, so shard channels get longer.
     pub(crate) fn ping_timeout(self) -> Duration {
         match self {
-            Self::Control | Self::Calls => Duration::from_secs(2),
-            Self::Shards => Duration::from_secs(4),
+            Self::Control | Self::Calls => Duration::from_secs(3) - PING_INTERVAL,
+            Self::Shards => Duration::from_secs(5) - PING_INTERVAL,
         }
     }
 }
@@ -286,7 +287,8 @@ async fn connect(
         .max_local_error_reset_streams(None)
         .keep_alive_interval(PING_INTERVAL)
         .keep_alive_timeout(class.ping_timeout())
-        .keep_alive_while_idle(true)
+        // One connection shows whether the peer responds. The others are pinged only while in use.
+        .keep_alive_while_idle(class == TrafficClass::Control)
         .handshake(TokioIo::new(endpoint.traffic.count(stream)))
         .await?;
     let ended = async move {
@@ -373,7 +375,7 @@ mod tests {
     use super::*;
     use crate::credentials::{CertificateAuthority, server_name};
     use crate::reader::READ_LEN_MAX;
-    use crate::tests::{NODE_1, NODE_2, SEED};
+    use crate::tests::{NODE_1, NODE_2, SEED, stallable_proxy, start_node, wait_until};
 
     async fn listen() -> (TcpListener, TlsAcceptor, Endpoint) {
         let authority = CertificateAuthority::new(&SEED).unwrap();
@@ -410,6 +412,43 @@ mod tests {
         let lens = body.into_data_stream().map(|piece| piece.unwrap().len());
         let lens: Vec<_> = lens.take(READS).collect().await;
         assert_eq!(lens, [LEN; READS]);
+    }
+
+    #[tokio::test]
+    async fn only_the_control_connection_is_pinged_while_unused() {
+        let server = start_node(&SEED).await;
+        let (address, stalled) = stallable_proxy(&server.address).await;
+        let (.., endpoint) = listen().await;
+        let classes = [
+            TrafficClass::Control,
+            TrafficClass::Calls,
+            TrafficClass::Shards,
+        ];
+        let [control, calls, shards] = classes.map(|class| {
+            let endpoint = Endpoint {
+                address: address.clone(),
+                traffic: Arc::default(),
+                ..endpoint.clone()
+            };
+            (Arc::clone(&endpoint.traffic), Channel::new(endpoint, class))
+        });
+        let all = [&control, &calls, &shards];
+        wait_until(|| all.iter().all(|(_, channel)| channel.is_up())).await;
+        stalled.send_replace(true);
+        wait_until(|| !control.1.is_up()).await;
+        sleep(TrafficClass::Shards.ping_timeout()).await;
+        let fails_when_used = async |(traffic, channel): &(Arc<TrafficCounters>, Channel)| {
+            assert_eq!(traffic.read().disconnects, 0);
+            let mut client = channel.client().await.unwrap();
+            let response = client.list_drives(proto::ListDrivesRequest::default());
+            assert!(
+                timeout(Duration::from_secs(20), response)
+                    .await
+                    .unwrap()
+                    .is_err()
+            );
+        };
+        tokio::join!(fails_when_used(&calls), fails_when_used(&shards));
     }
 
     #[tokio::test]

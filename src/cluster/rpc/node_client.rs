@@ -1,7 +1,8 @@
 //! The channels to one peer, and the tracking of its drive status.
 //!
-//! A status poll waits on the peer until the status changes. It also ends after [`POLL_WAIT`],
-//! which shows that the peer still responds.
+//! While the status changes, it is polled on the connection for small requests, which shows that
+//! those get through. A stable status is not repeated: the request waits on the control connection
+//! until the peer has a change to report. The drives are offline while either connection is down.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -10,7 +11,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures_util::future::select_all;
+use futures_util::future::{join_all, select_all};
 use parking_lot::Mutex;
 use proto::gossip_client::GossipClient;
 use tokio::sync::{Notify, mpsc};
@@ -29,11 +30,11 @@ use crate::traffic::TrafficCounters;
 
 /// The shortest interval between drive status polls. It applies while the drives are written to.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);
-/// How long a poll waits for a change. Below the ping interval, so that the polls replace pings.
-const POLL_WAIT: Duration = Duration::from_millis(800);
+/// How long a poll waits for a change.
+const POLL_WAIT: Duration = Duration::from_secs(10);
 /// Timeout of a poll, in addition to its wait.
 const POLL_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long watermarks wait for a commit to carry them while a poll is waiting.
+/// How long watermarks and unpins wait for another request to carry them while a poll is waiting.
 const FLUSH_DELAY: Duration = Duration::from_millis(150);
 /// Number of consecutive failed polls after which the peer's drives are marked offline.
 const FAILED_POLLS_MAX: u32 = 2;
@@ -69,7 +70,7 @@ pub(crate) struct PeerClient {
     drives: Mutex<Vec<Weak<DriveClient>>>,
     /// Triggers an immediate poll when a drive is added.
     poll_now: Arc<Notify>,
-    /// Notified when a drive has new watermarks to send.
+    /// Notified when there are new watermarks or unpins to send.
     pub(crate) flush_due: Notify,
 }
 
@@ -111,9 +112,26 @@ impl PeerClient {
         node
     }
 
-    /// Returns the permanent channels for shard reads and writes.
-    fn shard_channels(&self) -> impl Iterator<Item = &Channel> {
-        [&self.reads.first, &self.writes.first].into_iter()
+    /// Returns the permanent channels.
+    fn channels(&self) -> [&Channel; 4] {
+        let [calls, reads, writes] = [&self.calls, &self.reads, &self.writes];
+        [&self.control, &calls.first, &reads.first, &writes.first]
+    }
+
+    /// Whether the connections for control traffic and small requests are both up.
+    pub(crate) fn is_connected(&self) -> bool {
+        self.control.is_up() && self.calls.first.is_up()
+    }
+
+    /// Returns whether a request succeeds on each permanent channel. An unused connection is not
+    /// pinged, so it can look intact after the peer has lost it.
+    async fn check_channels(&self) -> bool {
+        let check = async |channel: &Channel| {
+            let request = proto::ListDrivesRequest::default();
+            channel.client().await.ok()?.list_drives(request).await.ok()
+        };
+        let responses = timeout(POLL_TIMEOUT, join_all(self.channels().map(check))).await;
+        responses.is_ok_and(|responses| responses.iter().all(Option::is_some))
     }
 
     /// Returns the connection for the next shard file.
@@ -219,8 +237,14 @@ impl PeerClient {
 
     /// Fetches the status of the peer's drives, after waiting for it to differ from `known_digest`.
     /// Updates that digest, and returns whether the peer responded.
-    async fn poll_drives(&self, known_digest: &mut Option<u64>) -> bool {
-        let wait = known_digest.map_or(Duration::ZERO, |_| POLL_WAIT);
+    ///
+    /// An offline drive stays offline until all channels, which reconnect independently, have passed
+    /// a check. `is_checked` records that.
+    async fn poll_drives(&self, known_digest: &mut Option<u64>, is_checked: &mut bool) -> bool {
+        let (channel, wait) = match known_digest {
+            Some(_) => (&self.control, POLL_WAIT),
+            None => (&self.calls.first, Duration::ZERO),
+        };
         let request = proto::ListDrivesRequest {
             known_digest: known_digest.take(),
             wait_ms: u32::try_from(wait.as_millis()).unwrap_or(u32::MAX),
@@ -228,29 +252,33 @@ impl PeerClient {
         let drives = self.monitored_drives();
         drives.iter().for_each(|drive| drive.on_poll_start());
         let poll = async {
-            let mut client = self.calls.first.client().await.ok()?;
+            let mut client = channel.client().await.ok()?;
             let response = client.list_drives(request).await;
             self.record_poll_error(response.as_ref().err());
             Some(response.ok()?.into_inner())
         };
         let started = Instant::now();
-        let response = timeout(wait + POLL_TIMEOUT, poll).await.ok().flatten();
+        let poll = async {
+            let response = timeout(wait + POLL_TIMEOUT, poll).await.ok().flatten();
+            (response, started.elapsed())
+        };
+        let are_up = || self.channels().into_iter().all(Channel::is_up);
+        let check = async { *is_checked || are_up() && self.check_channels().await };
+        let ((response, elapsed), has_passed) = tokio::join!(poll, check);
+        *is_checked = has_passed && response.is_some() && are_up();
         let waited = response
             .as_ref()
             .map(|response| Duration::from_micros(response.waited_us));
-        *self.round_trip.lock() = waited.map(|waited| started.elapsed().saturating_sub(waited));
+        *self.round_trip.lock() = waited.map(|waited| elapsed.saturating_sub(waited));
         let Some(response) = response else {
             return false;
         };
-        // An offline drive stays offline until the shard channels, which reconnect independently,
-        // are up too.
-        let is_usable = self.shard_channels().all(Channel::is_up);
-        *known_digest = response.digest;
+        *known_digest = response.digest.filter(|_| *is_checked);
         for drive in &drives {
             let has_same_number =
                 |state: &&proto::DriveState| state.number == u32::from(drive.number);
             match response.drives.iter().find(has_same_number) {
-                Some(_) if !is_usable && drive.target().is_err() => {}
+                Some(_) if !*is_checked && drive.target().is_err() => {}
                 Some(state) => drive.update_state(state),
                 None => drive.mark_offline("the node reports no drive at this position"),
             }
@@ -258,7 +286,7 @@ impl PeerClient {
         true
     }
 
-    /// Sends new watermarks after a short delay. Never returns.
+    /// Sends new watermarks and unpins after a short delay. Never returns.
     async fn flush_when_due(&self) -> Infallible {
         loop {
             self.flush_due.notified().await;
@@ -288,13 +316,14 @@ async fn poll_loop(node: Weak<PeerClient>) {
     let mut failures = 0;
     let mut known_digest = None;
     let mut last_digest = None;
+    let mut is_checked = false;
     loop {
         let started = Instant::now();
         let Some(node) = node.upgrade() else {
             return;
         };
         node.release_idle(started);
-        let channels = node.shard_channels().chain([&node.calls.first]);
+        let channels = node.channels().into_iter();
         let changes = select_all(channels.map(|channel| Box::pin(channel.state_changed())));
         let poll_now = Arc::clone(&node.poll_now);
         let mut interrupted = pin!(async move {
@@ -303,16 +332,16 @@ async fn poll_loop(node: Weak<PeerClient>) {
                 () = poll_now.notified() => {}
             }
         });
-        if !node.calls.first.is_up() {
+        if !node.is_connected() {
             node.mark_drives_offline();
         }
         let is_waiting = known_digest.is_some();
         let responded = tokio::select! {
-            responded = node.poll_drives(&mut known_digest) => responded,
+            responded = node.poll_drives(&mut known_digest, &mut is_checked) => responded,
             never = node.flush_when_due(), if is_waiting => match never {},
             // The next poll does not wait.
             () = &mut interrupted, if is_waiting => {
-                known_digest = None;
+                (known_digest, is_checked) = (None, false);
                 continue;
             }
         };
@@ -321,7 +350,7 @@ async fn poll_loop(node: Weak<PeerClient>) {
             node.flush();
         } else {
             failures += 1;
-            if failures >= FAILED_POLLS_MAX || !node.calls.first.is_up() {
+            if failures >= FAILED_POLLS_MAX || !node.is_connected() {
                 node.mark_drives_offline();
             }
         }
@@ -338,7 +367,7 @@ async fn poll_loop(node: Weak<PeerClient>) {
         };
         tokio::select! {
             biased;
-            () = interrupted => known_digest = None,
+            () = interrupted => (known_digest, is_checked) = (None, false),
             () = sleep_until(next_poll) => {}
         }
     }
@@ -386,7 +415,13 @@ mod tests {
                 tls,
                 traffic,
             };
-            *pick(&mut node) = Channel::new(endpoint, TrafficClass::Shards);
+            let is_control = std::ptr::eq(pick(&mut node), &raw const node.control);
+            let class = if is_control {
+                TrafficClass::Control
+            } else {
+                TrafficClass::Shards
+            };
+            *pick(&mut node) = Channel::new(endpoint, class);
             let node = Arc::new(node);
             tokio::spawn(poll_loop(Arc::downgrade(&node)));
             let drive = DriveClient::new(
@@ -396,8 +431,14 @@ mod tests {
                 Arc::default(),
             );
             node.monitor_drive(&drive);
-            wait_until(|| node.calls.first.is_up() && node.shard_channels().any(Channel::is_up))
-                .await;
+            wait_until(|| {
+                node.channels()
+                    .into_iter()
+                    .filter(|channel| channel.is_up())
+                    .count()
+                    == 3
+            })
+            .await;
             // Let the polls that the setup triggered finish.
             sleep(POLL_INTERVAL).await;
             *node.round_trip.lock() = None;
@@ -427,6 +468,33 @@ mod tests {
             );
             fixture.resume().await;
         }
+    }
+
+    #[tokio::test]
+    async fn drive_stays_offline_while_an_unused_connection_is_dead() {
+        for pick in SHARD_CHANNELS {
+            let fixture = StalledChannel::new(pick).await;
+            fixture.resume().await;
+            fixture.stalled.send_replace(true);
+            let node = &fixture.drive.node;
+            assert!(node.channels().into_iter().all(Channel::is_up));
+            node.mark_drives_offline();
+            *node.round_trip.lock() = None;
+            node.poll_now.notify_one();
+            wait_until(|| node.round_trip.lock().is_some()).await;
+            assert!(fixture.drive.target().is_err());
+            fixture.resume().await;
+        }
+    }
+
+    #[tokio::test]
+    async fn silent_peer_goes_offline_while_its_status_is_stable() {
+        let fixture = StalledChannel::new(|node| &mut node.control).await;
+        fixture.resume().await;
+        sleep(3 * POLL_INTERVAL).await;
+        fixture.stalled.send_replace(true);
+        let offline = wait_until(|| fixture.drive.target().is_err());
+        timeout(POLL_WAIT, offline).await.unwrap();
     }
 
     /// The status must not wait for the next periodic poll. The test retries to tolerate a busy

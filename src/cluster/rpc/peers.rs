@@ -233,7 +233,7 @@ impl Peers {
     /// Whether a node is connected and responded to the last status poll.
     pub fn is_reachable(&self, node: NodeId) -> bool {
         let node = self.client(node);
-        node.is_some_and(|node| node.calls.first.is_up() && node.round_trip.lock().is_some())
+        node.is_some_and(|node| node.is_connected() && node.round_trip.lock().is_some())
     }
 
     /// Whether a peer is connected at its last address, because its name does not resolve.

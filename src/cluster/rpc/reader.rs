@@ -41,6 +41,7 @@ struct RemotePin {
 impl Drop for RemotePin {
     fn drop(&mut self) {
         self.session.unpin(self.id);
+        self.drive.node.flush_due.notify_one();
     }
 }
 
