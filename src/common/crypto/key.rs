@@ -13,6 +13,10 @@ use crate::vaes::{self, RingKey};
 /// Random bytes that make a derived key unique. Not secret, but must never be reused.
 pub type Salt = [u8; 16];
 
+/// The key of a part whose ciphertext was copied from another object, encrypted with the data key of
+/// the copy.
+pub type CopiedPartKey = [u8; 32];
+
 /// Key material. Boxed, because moving an array would leave a copy that is never zeroized.
 pub(crate) type Key = Box<Zeroizing<[u8; 32]>>;
 
@@ -27,6 +31,8 @@ pub(crate) enum Purpose<'a> {
     Commit,
     /// Encrypting object data, with the part number and plaintext size.
     Part(u16, u64),
+    /// The one-time pad of a [`CopiedPartKey`], with the part number and plaintext size.
+    PartKeyPad(u16, u64),
     /// Encrypting a small value, such as a checksum.
     SmallValue,
     /// A child key with the given label.
@@ -49,6 +55,9 @@ impl Purpose<'_> {
             Self::Commit => &[b"sarsen commit v1"],
             Self::Part(number, size) => {
                 &[b"sarsen run v1", &number.to_le_bytes(), &size.to_le_bytes()]
+            }
+            Self::PartKeyPad(number, size) => {
+                &[b"sarsen pad v1", &number.to_le_bytes(), &size.to_le_bytes()]
             }
             Self::SmallValue => &[b"sarsen short v1"],
             Self::Child(label) => &[b"sarsen child v1", label],
@@ -122,8 +131,7 @@ impl Cipher {
         with_stack_wipe(|| {
             let mut derived = [0; 32];
             purpose.derive(key, salt, &mut derived);
-            let uses_ring = matches!(purpose, Purpose::Part(_, size) if vaes::is_faster(*size));
-            Self::from_key(&derived, uses_ring)
+            Self::from_key(&derived, false)
         })
     }
 
@@ -282,7 +290,39 @@ impl DataKey {
 
     /// Derives the cipher for one part.
     pub(crate) fn part_cipher(&self, part: &EncryptedPart) -> Cipher {
-        Cipher::derive(&self.0, &part.salt, &Purpose::Part(part.number, part.size))
+        with_stack_wipe(|| Cipher::from_key(&self.part_key(part), vaes::is_faster(part.size)))
+    }
+
+    /// Returns the key of `part` in the form in which an object with the data key `target` stores
+    /// it, as its part `number`. That object can then decrypt this part, but no other.
+    ///
+    /// `salt` must never be reused.
+    pub fn copy_part_key(
+        &self,
+        part: &EncryptedPart,
+        target: &Self,
+        number: u16,
+        salt: &Salt,
+    ) -> CopiedPartKey {
+        with_stack_wipe(|| target.apply_pad(&self.part_key(part), number, part.size, salt))
+    }
+
+    /// Returns the key of one part. The caller must wipe the stack afterwards.
+    fn part_key(&self, part: &EncryptedPart) -> [u8; 32] {
+        if let Some(copied) = &part.copied_key {
+            return self.apply_pad(copied, part.number, part.size, &part.salt);
+        }
+        let mut key = [0; 32];
+        Purpose::Part(part.number, part.size).derive(&self.0, &part.salt, &mut key);
+        key
+    }
+
+    /// Encrypts or decrypts the key of a copied part. It needs no tag, because no chunk decrypts
+    /// with a modified key. The caller must wipe the stack afterwards.
+    fn apply_pad(&self, key: &[u8; 32], number: u16, size: u64, salt: &Salt) -> [u8; 32] {
+        let mut pad = [0; 32];
+        Purpose::PartKeyPad(number, size).derive(&self.0, salt, &mut pad);
+        std::array::from_fn(|i| key[i] ^ pad[i])
     }
 
     /// Encrypts a small value, such as a checksum. `salt` must never be reused.
@@ -345,6 +385,51 @@ mod tests {
                     );
                 }
             }
+        }
+    }
+
+    #[test]
+    fn copied_part_decrypts_only_with_its_own_key_and_parameters() {
+        let mut old_key = DataKey::new(&[1; 32]);
+        let mut old = EncryptedPart {
+            number: 1,
+            size: 4,
+            salt: [1; 16],
+            copied_key: None,
+        };
+        let mut encrypted = *b"data";
+        let cipher = old_key.part_cipher(&old);
+        let tag = cipher.encrypt([0; 12], &[], &mut encrypted);
+        let decrypts = |key: &DataKey, part: &EncryptedPart| {
+            let cipher = key.part_cipher(part);
+            cipher
+                .decrypt([0; 12], &[], &mut { encrypted }, tag)
+                .is_ok()
+        };
+        // The second copy is a copy of the first.
+        for seed in [2, 3] {
+            let (key, number, salt) = (DataKey::new(&[seed; 32]), seed.into(), [seed; 16]);
+            let copy = EncryptedPart {
+                number,
+                size: 4,
+                salt,
+                copied_key: Some(old_key.copy_part_key(&old, &key, number, &salt)),
+            };
+            assert!(decrypts(&key, &copy));
+            assert!(!decrypts(&old_key, &copy) && !decrypts(&key, &old));
+            let changes: [fn(&mut EncryptedPart); 5] = [
+                |part| part.number += 1,
+                |part| part.size -= 1,
+                |part| part.salt[0] ^= 1,
+                |part| part.copied_key.as_mut().unwrap()[31] ^= 1,
+                |part| part.copied_key = None,
+            ];
+            for change in changes {
+                let mut changed = copy;
+                change(&mut changed);
+                assert!(!decrypts(&key, &changed));
+            }
+            (old_key, old) = (key, copy);
         }
     }
 }

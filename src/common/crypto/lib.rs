@@ -34,7 +34,7 @@ mod version_mac;
 
 pub use envelope::{Envelope, EnvelopeContext, EnvelopeKind, WrappedKey};
 pub use etag_cipher::{EtagCipher, EtagContext};
-pub use key::{Cipher, DataKey, EncryptedValue, KeyEncryptionKey, Salt};
+pub use key::{Cipher, CopiedPartKey, DataKey, EncryptedValue, KeyEncryptionKey, Salt};
 pub use keystream::Keystream;
 #[cfg(feature = "recorder")]
 pub use recorder::{detect_nonce_reuse, recorded_nonce_count};

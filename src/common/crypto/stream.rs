@@ -10,7 +10,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use types::ByteRange;
 
 use crate::CryptoError;
-use crate::key::{Cipher, DataKey, Salt};
+use crate::key::{Cipher, CopiedPartKey, DataKey, Salt};
 
 /// Plaintext bytes in every chunk except the last.
 pub(crate) const CHUNK_LEN: u64 = 64 << 10;
@@ -52,6 +52,8 @@ pub struct EncryptedPart {
     pub size: u64,
     /// The random salt from which the part's key is derived. Never reused.
     pub salt: Salt,
+    /// The part's key, if its ciphertext was copied. Such a part must only be decrypted.
+    pub copied_key: Option<CopiedPartKey>,
 }
 
 /// Intersects an object range with each part. The results are relative to the part and may be
@@ -401,6 +403,7 @@ mod tests {
             number,
             size: *size,
             salt: [number as u8; 16],
+            copied_key: None,
         };
         let size: u64 = sizes.iter().sum();
         let plain = (0..size).map(|at| (at % 251) as u8).collect();

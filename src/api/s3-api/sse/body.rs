@@ -71,7 +71,12 @@ impl<'a, B: Body> EncryptingBody<'a, B> {
             None => split_salts(&random()?),
         };
         let sse_mode = &*sse_mode;
-        let run = EncryptedPart { number, size, salt };
+        let run = EncryptedPart {
+            number,
+            size,
+            salt,
+            copied_key: None,
+        };
         let state = EncryptionState {
             encryptor: Some(StreamEncryptor::new(&sse_mode.key, &run)),
             sse_mode,

@@ -91,6 +91,7 @@ impl ErasureSet {
         // An empty extent gets the plain MD5 of no bytes, whereas the original may be encrypted.
         extent.md5 = old.md5;
         extent.salt = old.salt;
+        extent.copied_key = old.copied_key;
         Ok((content, extent))
     }
 

@@ -8,7 +8,7 @@
 //! a newer release may use the record.
 
 use bytes::Bytes;
-use crypto::{EncryptedPart, EnvelopeContext, Salt, VersionMacTag};
+use crypto::{CopiedPartKey, EncryptedPart, EnvelopeContext, Salt, VersionMacTag};
 use drive::FormatLevel;
 use erasure::{FrameFormat, ShardKey};
 use types::{
@@ -134,6 +134,8 @@ pub struct Extent {
     pub checksum: Option<Checksum>,
     /// The key-derivation salt, if the data is encrypted.
     pub salt: Option<Salt>,
+    /// The key of a part whose ciphertext was copied from another object.
+    pub copied_key: Option<CopiedPartKey>,
 }
 
 impl Extent {
@@ -149,6 +151,7 @@ impl Extent {
             size: self.plain_size(),
             // A missing salt yields the wrong key, so decryption fails.
             salt: self.salt.unwrap_or_default(),
+            copied_key: self.copied_key,
         }
     }
 
@@ -247,6 +250,8 @@ const RECEIPTS: u8 = 30;
 /// `origin (1) ‖ version ID (16)`. The origin is 1 for a replica and 2 for an import, and the ID is
 /// zero for `null`.
 const FOREIGN_UPLOAD: u8 = MUST_UNDERSTAND | 13;
+/// For each extent with a copied key, in their order: `part number (2) ‖ key (32)`. Follows the extents.
+const COPIED_KEYS: u8 = MUST_UNDERSTAND | 22;
 
 /// Returns the level that the cluster must have reached before a section is stored.
 ///
@@ -255,6 +260,7 @@ const FOREIGN_UPLOAD: u8 = MUST_UNDERSTAND | 13;
 fn section_level(tag: u8) -> FormatLevel {
     match tag {
         ..MUST_UNDERSTAND | OBJECT_LOCK | FOREIGN_UPLOAD => FormatLevel::BASELINE,
+        COPIED_KEYS => FormatLevel::V10,
         MUST_UNDERSTAND.. => FormatLevel(u8::MAX),
     }
 }
@@ -310,6 +316,7 @@ impl ObjectMetadata {
                     .for_each(|extent| put_extent(out, extent))
             });
         }
+        put_copied_keys(&mut out, &self.extents);
         if let Some(envelope) = &self.envelope {
             put_section(&mut out, ENVELOPE, |out| out.extend_from_slice(envelope));
         }
@@ -394,6 +401,7 @@ impl ObjectMetadata {
                         metadata.extents.push(content.extent()?);
                     }
                 }
+                COPIED_KEYS => content.copied_keys(&mut metadata.extents)?,
                 REQUIRED_CHECKSUM => {
                     metadata.required_checksum = Some(content.checksum_requirement()?)
                 }
@@ -442,6 +450,20 @@ fn put_checksum(out: &mut Vec<u8>, checksum: &Checksum) {
     out.push(checksum.kind.code());
     out.extend_from_slice(&checksum.composite.unwrap_or(0).to_le_bytes());
     put_bytes(out, &checksum.sum);
+}
+
+fn put_copied_keys(out: &mut Vec<u8>, extents: &[Extent]) {
+    let numbered_key = |extent: &Extent| Some((extent.number, extent.copied_key?));
+    let mut keys = extents.iter().filter_map(numbered_key).peekable();
+    if keys.peek().is_none() {
+        return;
+    }
+    put_section(out, COPIED_KEYS, |out| {
+        for (number, key) in keys {
+            out.extend(number.to_le_bytes());
+            out.extend(key);
+        }
+    });
 }
 
 fn put_receipts(out: &mut Vec<u8>, receipts: &[Receipt]) {
@@ -572,6 +594,16 @@ impl<'a> Decoder<'a> {
         Ok(pairs)
     }
 
+    fn copied_keys(&mut self, extents: &mut [Extent]) -> Result<(), MetadataDecodeError> {
+        let mut extents = extents.iter_mut();
+        while !self.0.is_empty() {
+            let number = u16::from_le_bytes(self.array()?);
+            let extent = extents.find(|extent| extent.number == number);
+            extent.ok_or(Corrupt)?.copied_key = Some(self.array()?);
+        }
+        Ok(())
+    }
+
     fn receipts(&mut self) -> Result<Vec<Receipt>, MetadataDecodeError> {
         let mut receipts = Vec::new();
         while !self.0.is_empty() {
@@ -694,6 +726,7 @@ impl<'a> Decoder<'a> {
             md5,
             checksum,
             salt,
+            copied_key: None,
         })
     }
 }
@@ -728,6 +761,7 @@ mod tests {
                 md5: [1; 16],
                 checksum: Some(checksum),
                 salt: Some([4; 16]),
+                copied_key: None,
             }],
             envelope: Some(vec![1, 2, 3]),
             required_checksum: Some(ChecksumRequirement {
@@ -773,6 +807,28 @@ mod tests {
             assert_eq!((bytes[0], bytes[bytes.len() - 1]), (level, flags));
             assert_eq!(ObjectMetadata::decode(&bytes), Ok(metadata));
         }
+    }
+
+    #[test]
+    fn copied_keys_have_a_stable_encoding_at_level_10() {
+        let extent = |(number, copied_key)| Extent {
+            number,
+            copied_key,
+            ..sample().extents.remove(0)
+        };
+        let with_keys = |keys: [_; 3]| ObjectMetadata {
+            extents: [1, 2, 258].into_iter().zip(keys).map(extent).collect(),
+            ..ObjectMetadata::default()
+        };
+        let extents = with_keys([None; 3]).encode();
+        let header = [0x96, 68, 0, 0, 0];
+        let keys = [&[1, 0][..], &[7; 32], &[2, 1], &[8; 32]].concat();
+        let bytes = [&[10], &extents[1..], &header, &keys].concat();
+        let metadata = with_keys([Some([7; 32]), None, Some([8; 32])]);
+        assert_eq!(metadata.encode(), bytes);
+        assert_eq!(ObjectMetadata::decode(&bytes), Ok(metadata));
+        let without_extents = [&[10][..], &header, &keys].concat();
+        assert_eq!(ObjectMetadata::decode(&without_extents), Err(Corrupt));
     }
 
     #[test]

@@ -82,6 +82,7 @@ mod tests {
             md5: [0; 16],
             checksum: None,
             salt: None,
+            copied_key: None,
         };
         let results = |reads: &[(u64, &'static str)]| -> Vec<bool> {
             let check = ContentCheck::default();

@@ -82,6 +82,7 @@ impl ErasureSet {
             md5: [0; 16],
             checksum: None,
             salt: body.salt(),
+            copied_key: None,
         };
         let key = extent.shard_key(self.deployment);
         let (frames, ready) = if size == 0 {

@@ -34,7 +34,15 @@ impl ObjectEncryption {
         };
         let size = plain.len() as u64;
         let salt = random();
-        let mut encryptor = StreamEncryptor::new(key, &EncryptedPart { number, size, salt });
+        let mut encryptor = StreamEncryptor::new(
+            key,
+            &EncryptedPart {
+                number,
+                size,
+                salt,
+                copied_key: None,
+            },
+        );
         let md5 = store::md5_of(&plain);
         let mut bytes = Vec::<u8>::new();
         while !plain.is_empty() {

@@ -105,6 +105,7 @@ fn arb_extent() -> impl Strategy<Value = Extent> {
         md5: id,
         checksum: sum.map(checksum),
         salt: (size % 2 == 0).then_some(id),
+        copied_key: None,
     })
 }
 
