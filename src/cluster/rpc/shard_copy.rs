@@ -35,6 +35,8 @@ pub(crate) async fn request(
         begin: Some(encode_begin(&drive, &request)?),
         source_drive: source.drive.into(),
         source_data_id: Some(source.data.to_bytes().into()),
+        source_part: source.part.into(),
+        target_part: source.target_part.into(),
         shard: source.shard.into(),
         data_shards: count(source.geometry.data()),
         parity_shards: count(source.geometry.parity()),
@@ -106,6 +108,8 @@ fn decode_source(message: &CopyRequest) -> Option<ShardCopy> {
     Some(ShardCopy {
         drive: u16::try_from(message.source_drive).ok()?,
         data: message.source_data_id?.into(),
+        part: u16::try_from(message.source_part).ok()?,
+        target_part: u16::try_from(message.target_part).ok()?,
         shard: byte(message.shard)?,
         geometry: Geometry::new(byte(message.data_shards)?, byte(message.parity_shards)?).ok()?,
         size: message.size,

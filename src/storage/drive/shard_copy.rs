@@ -1,4 +1,4 @@
-//! Copies a shard file of a single-part object under another data ID.
+//! Copies a shard file under another data ID and part number.
 
 use bytes::BytesMut;
 use erasure::{FRAME_HEADER_LEN, FrameFormat, FrameId, Layout, ShardKey};
@@ -18,11 +18,15 @@ pub struct ShardCopy {
     pub drive: u16,
     /// The file's data ID.
     pub data: DataId,
+    /// Its part number, which is 0 for a single-part object.
+    pub part: u16,
+    /// The part number of the copy.
+    pub target_part: u16,
     /// The index of its shard.
     pub shard: u8,
     /// The erasure code.
     pub geometry: Geometry,
-    /// The stored size of the object in bytes.
+    /// The stored size of the object or part in bytes.
     pub size: u64,
     /// The format of its frames, which the copy keeps.
     pub format: FrameFormat,
@@ -44,8 +48,8 @@ impl ShardCopy {
     ) -> DriveFuture<StagedShard> {
         Box::pin(async move {
             let layout = Layout::new(self.geometry, self.size);
-            let [old, new] =
-                [self.data, target].map(|data| ShardKey::new(self.format, deployment, data, 0));
+            let [old, new] = [(self.data, self.part), (target, self.target_part)]
+                .map(|(data, part)| ShardKey::new(self.format, deployment, data, part.into()));
             let mut stager = stager.await?;
             for (stripes, offset, len) in layout.windows(WINDOW_LEN) {
                 let read = source.read(ShardRead {

@@ -39,7 +39,7 @@ pub struct LifecycleStats {
     pub scans: u64,
 }
 
-/// How a copy of an object obtained its data.
+/// How a copy of an object or part obtained its data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CopyPath {
     /// It took over the shard files of the version that it replaced.
@@ -184,12 +184,12 @@ impl Counters {
         self.governance_bypasses.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Objects that this process has copied on one path.
+    /// Objects and parts that this process has copied on one path.
     pub fn copies(&self, path: CopyPath) -> u64 {
         self.copies[path as usize].load(Ordering::Relaxed)
     }
 
-    /// Records a finished copy. [`Store::copy`](crate::Store::copy) does this itself.
+    /// Records a finished request that copied an object or part.
     pub fn count_copy(&self, path: CopyPath) {
         self.copies[path as usize].fetch_add(1, Ordering::Relaxed);
     }

@@ -531,7 +531,7 @@ impl<'a> SetUploads<'a> {
             now: params.now,
             metadata: &metadata,
             context: params.context.as_ref(),
-            reserved_version: None,
+            reserved_version: params.reserved_version,
         };
         let content = StagedData {
             data_location: DataLocation::Parts,

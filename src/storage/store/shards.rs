@@ -5,7 +5,7 @@
 pub(crate) mod body;
 mod body_reader;
 mod content_check;
-mod copy;
+pub(crate) mod copy;
 pub(crate) mod inline;
 pub(crate) mod pieces;
 mod read_ahead;

@@ -263,6 +263,7 @@ impl TestNode {
             preconditions: Preconditions::Unconditional,
             etag: Etag::Multipart([6; 16], 2),
             checksum: None,
+            reserved_version: None,
             parts,
             now: Timestamp::from_millis(5),
             context: None,

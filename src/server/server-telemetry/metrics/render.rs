@@ -221,7 +221,8 @@ fn gossip(page: &mut Page, snapshot: &MetricsSnapshot) {
 fn copies(page: &mut Page, snapshot: &MetricsSnapshot) {
     let counts = store::CopyPath::ALL.iter().zip(snapshot.copies);
     let samples = counts.map(|(path, count)| sample(&[("path", path.as_str())], count as f64));
-    let help = "Successful CopyObject requests, by how they obtained their data.";
+    let help =
+        "Successful CopyObject and UploadPartCopy requests, by how they obtained their data.";
     page.family("sarsen_copies_total", COUNTER, help, samples);
 }
 

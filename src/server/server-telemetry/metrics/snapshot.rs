@@ -96,7 +96,7 @@ pub struct MetricsSnapshot {
     pub lock_denials: u64,
     /// How many deletions and retention changes have bypassed GOVERNANCE retention on this node.
     pub governance_bypasses: u64,
-    /// How many objects this node has copied, in the order of [`store::CopyPath::ALL`].
+    /// How many copies this node has made, in the order of [`store::CopyPath::ALL`].
     pub copies: [u64; store::CopyPath::ALL.len()],
     /// The maximum retention and the public access block.
     pub guardrails: iam::Guardrails,

@@ -10,9 +10,10 @@ use types::{DataId, DataLocation, RecordHeader, RecordKind, SequenceNumber, Vers
 
 use crate::commit::CommitPayload;
 use crate::commit::enqueue::{ChangeSource, EntrySource};
-use crate::commit::rewrite::reusing_files;
+use crate::commit::rewrite::{check_extents_readable, reusing_files};
 use crate::error::{Cause, Error};
 use crate::object::foreign::{place_reserved_version, place_version};
+use crate::protocol::heal::HealDepth;
 use crate::protocol::preconditions::Preconditions;
 use crate::protocol::queue::{ChangeKind, CurrentVersion};
 use crate::protocol::write::{PutOutput, StagedData, Versioning, WriteParams};
@@ -96,7 +97,7 @@ impl ErasureSet {
         }
         let mut ready = content.ready;
         if content.reuses_files {
-            ready = Box::pin(self.check_reusable(loc, &guard, lease, &change)).await?;
+            ready = Box::pin(self.check_reusable(loc, &guard, lease, &change, &header)).await?;
             header = reusing_files(&header);
         }
         let record = Arc::new(Record {
@@ -126,17 +127,18 @@ impl ErasureSet {
         })
     }
 
-    /// Returns the drives that have the shard file which a write takes over from the null version.
-    /// They must be as many as a new write needs.
+    /// Returns the drives that can store a record which takes over the shard files of the null
+    /// version. As many as a new write needs must have the first file.
     ///
     /// This must be the write's last recovery read. A later one could complete an interrupted
-    /// overwrite, whose commit lets the drives delete the file.
+    /// overwrite, whose commit lets the drives delete the files.
     async fn check_reusable(
         self: &Arc<Self>,
         loc: &KeyLocation,
         guard: &KeyGuard,
         lease: Lease,
         change: &WriteParams<'_>,
+        header: &RecordHeader,
     ) -> Result<DriveMask, Error> {
         // Drives look for other references to a file only among the records of the same version.
         if change.versioning == Versioning::Enabled || self.unhealed.is_unrepaired(&loc.record_key)
@@ -149,10 +151,9 @@ impl ErasureSet {
             return Err(LEASE_LOST);
         }
         recovered.require_proof().map_err(|_| NOT_REUSABLE)?;
-        let replaced = recovered.history.current().ok_or(NOT_REUSABLE)?.header;
-        if replaced.location != DataLocation::File
-            || !change.metadata.files().eq([replaced.data_id])
-        {
+        let current = recovered.history.current().ok_or(NOT_REUSABLE)?;
+        let replaced = &current.header;
+        if (replaced.location, replaced.data_id) != (header.location, header.data_id) {
             return Err(NOT_REUSABLE);
         }
         let key_ref = KeyRef {
@@ -163,9 +164,34 @@ impl ErasureSet {
         let present = self
             .drives_with_file(&key_ref, change.metadata, needed)
             .await;
-        (present.len() >= needed)
-            .then_some(present)
-            .ok_or(NOT_REUSABLE)
+        if present.len() < needed {
+            return Err(NOT_REUSABLE);
+        }
+        if header.location == DataLocation::File {
+            return Ok(present);
+        }
+        // Re-encoding gives the parts other files, but keeps the upload ID in the header.
+        let record = self.load_record(loc, replaced, &recovered.responses);
+        if !change
+            .metadata
+            .files()
+            .eq(record.await?.files.iter().copied())
+        {
+            return Err(NOT_REUSABLE);
+        }
+        // A new record of a lost version would displace the content retained for a revert. None is
+        // retained for long after a commit of this lease.
+        if !current.marked_committed && replaced.seq.epoch != lease.epoch {
+            let checked = check_extents_readable(self, &key_ref, replaced).await;
+            checked.map_err(|_| NOT_REUSABLE)?;
+        }
+        // The commit cannot create the files of parts, so it must not depend on the drives that have
+        // them. The others accept the record, and heal gives them the files.
+        if present.len() < self.len() {
+            self.heal_queue
+                .push(&loc.record_key, loc.slot, HealDepth::Records);
+        }
+        Ok(DriveMask::all(self.len()))
     }
 
     /// Commits a version or part. The commit takes over its shard files once it has started.

@@ -121,7 +121,7 @@ convert_struct!(DeleteParams => pb::Delete {
 });
 convert_struct!(NewUpload => pb::CreateUpload { metadata, class, now });
 convert_struct!(CompleteParams => pb::CompleteUpload {
-    versioning, preconditions, parts, etag, checksum, now, context,
+    versioning, preconditions, parts, etag, checksum, now, context, reserved_version,
 });
 convert_struct!(EventContext => pb::EventContext {
     origin, operation, principal, source_ip, host, request_id, user_agent, time,

@@ -259,6 +259,7 @@ impl StagedVersion {
                 Some(block.ok_or(Error::Damaged)?)
             }
             (DataLocation::None | DataLocation::File, None) => None,
+            (DataLocation::Parts, None) if self.reuses_files => None,
             _ => return Err(Error::Damaged),
         };
         Ok(StagedData {

@@ -236,6 +236,8 @@ pub struct CompleteParams {
     pub etag: Etag,
     /// The object's checksum.
     pub checksum: Option<Checksum>,
+    /// See [`Body::reserved_version`](crate::Body::reserved_version). Needs format level 10.
+    pub reserved_version: Option<VersionId>,
     /// Wall-clock time reported as Last-Modified. Not used for ordering.
     pub now: Timestamp,
     /// The request, for the entries of the durable queue.

@@ -38,6 +38,8 @@ use crate::set::under_replicated::UnderReplicated;
 use crate::set::unhealed::UnhealedKeys;
 use crate::set::{BufferBudget, CommitSender, ErasureSet};
 
+/// How many extents are copied on several threads at once.
+const THREADED_COPIES_MAX: usize = 4;
 /// The read-ahead memory per partition for verification. It must cover two windows on each of 16
 /// drives.
 const VERIFY_READ_AHEAD_MIB: usize = 32;
@@ -96,8 +98,8 @@ pub(crate) struct Namespace {
     pub(crate) other: parking_lot::RwLock<Weak<Self>>,
     /// All relocating slots.
     pub(crate) relocating_slots: parking_lot::RwLock<SlotMask>,
-    /// Held by the one copy that may hash its shards on several threads.
-    pub(crate) lone_copy: tokio::sync::Mutex<()>,
+    /// Admits the copies of extents that may process their shards on several threads.
+    pub(crate) threaded_copies: tokio::sync::Semaphore,
 
     codecs: parking_lot::Mutex<Vec<Codec>>,
 }
@@ -171,7 +173,7 @@ impl Namespace {
             given_up: parking_lot::RwLock::default(),
             other: parking_lot::RwLock::default(),
             relocating_slots: parking_lot::RwLock::default(),
-            lone_copy: tokio::sync::Mutex::default(),
+            threaded_copies: tokio::sync::Semaphore::new(THREADED_COPIES_MAX),
             md5: Arc::clone(&shared.md5),
             handoff_budget: shared.handoff_budget.clone(),
             counters: Arc::clone(&shared.counters),

@@ -1,35 +1,129 @@
 //! Stages the shard files of a copy from those of its source (`docs/internals/objects.md`).
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 
+use crypto::CopiedPartKey;
 use drive::{DriveFuture, ShardCopy, StagedShard};
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
+use quorum::DriveMask;
 use support::IoOwner;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
-use types::DataId;
+use types::{DataId, DataLocation, StorageClass};
 
+use crate::error::Error;
+use crate::object::put::NOT_REUSABLE;
 use crate::protocol::heal::HealDepth;
+use crate::protocol::write::StagedData;
 use crate::record::location::KeyLocation;
-use crate::record::metadata::Extent;
+use crate::record::metadata::{Extent, ObjectMetadata};
 use crate::set::ErasureSet;
 use crate::set::position::Position;
 use crate::set::write_set::STALL_TIMEOUT;
+use crate::shards::body::DynBody;
+use crate::shards::staging::expect_end;
 use crate::shards::stream::StoredVersion;
+use crate::shards::unstage::UnstageGuard;
+
+/// The stored bytes that a new object or part takes from another version.
+#[derive(Clone, Copy)]
+pub struct ExtentCopy<'a> {
+    /// The version that has them.
+    pub version: &'a StoredVersion,
+    /// One of its extents.
+    pub extent: &'a Extent,
+    /// For a part, the key that decrypts them, stored under the salt of the write's body. An object
+    /// instead keeps the extent's salt, and so must keep its data key.
+    pub key: Option<CopiedPartKey>,
+}
 
 impl ErasureSet {
-    /// Stages every shard of `original`, the only extent of `source`, as the file `data` of this
-    /// set. Returns the new extent, or `None` unless all drives have their file.
+    /// Returns whether an extent has the geometry that a new object, or a new part, would get.
+    pub(crate) fn has_current_geometry(
+        &self,
+        extent: &Extent,
+        is_part: bool,
+        class: StorageClass,
+    ) -> bool {
+        let geometry = self.geometry(class);
+        if is_part {
+            extent.geometry == geometry
+        } else {
+            extent.geometry == self.geometry_for_size(geometry, extent.size)
+        }
+    }
+
+    /// Like [`Self::stage_body`], but copies the shard files of `source`. `body` must have no data.
+    ///
+    /// # Errors
+    ///
+    /// [`NOT_REUSABLE`] unless all drives have received their file, and those of `body`.
+    pub(crate) async fn stage_copy(
+        &self,
+        loc: &KeyLocation,
+        source: ExtentCopy<'_>,
+        size: u64,
+        class: StorageClass,
+        body: &mut dyn DynBody,
+    ) -> Result<(StagedData, ObjectMetadata), Error> {
+        let original = source.extent;
+        let md5 = body.known_md5().ok_or(NOT_REUSABLE)?;
+        let (salt, copied_key) = match (original.salt, body.salt(), source.key) {
+            (None, None, None) => (None, None),
+            (Some(_), Some(salt), Some(key)) => (Some(salt), Some(key)),
+            (Some(salt), Some(_), None) if loc.part == 0 && original.number == 0 => {
+                (Some(salt), None)
+            }
+            _ => return Err(NOT_REUSABLE),
+        };
+        if (original.data_location, original.size) != (DataLocation::File, size)
+            || !self.has_current_geometry(original, loc.part > 0, class)
+        {
+            return Err(NOT_REUSABLE);
+        }
+        let data = self.data_ids.next_file()?;
+        let is_accepted = AtomicBool::new(false);
+        let _unstage = UnstageGuard::new(self, Some(data), &is_accepted);
+        let rotation = self.copy_files(loc, data, source.version, original).await;
+        let rotation = rotation.ok_or(NOT_REUSABLE)?;
+        expect_end(body, 0, 0).await?;
+        let mut metadata = body.finish(md5)?;
+        is_accepted.store(true, Ordering::Relaxed);
+        let etag = body.etag(md5);
+        metadata.extents = vec![Extent {
+            number: loc.part,
+            data,
+            rotation,
+            md5: etag.digest(),
+            checksum: None,
+            salt,
+            copied_key,
+            ..*original
+        }];
+        let content = StagedData {
+            data_location: DataLocation::File,
+            etag,
+            frames: None,
+            ready: DriveMask::all(self.len()),
+            reuses_files: false,
+            may_commit: false.into(),
+        };
+        Ok((content, metadata))
+    }
+
+    /// Stages every shard of `original`, an extent of `source`, as the file `data` of this set.
+    /// Returns the rotation of the copy, or `None` unless all drives have their file.
     ///
     /// The set must have the extent's width. After a failure, the caller must unstage the file.
-    pub(crate) async fn stage_copy(
+    async fn copy_files(
         &self,
         loc: &KeyLocation,
         data: DataId,
         source: &StoredVersion,
         original: &Extent,
-    ) -> Option<Extent> {
+    ) -> Option<u8> {
         if self.writable_count() < self.len() || !self.excluded_drives().is_empty() {
             return None;
         }
@@ -52,12 +146,14 @@ impl ErasureSet {
             (staying.count(), *rotation == loc.rotation(geometry))
         })?;
         // Admission control divides CPU time among requests, and does not see further tasks.
-        let lone_copy = self.lone_copy.try_lock();
+        let threads = self.threaded_copies.try_acquire();
         let start = |shard: u8| {
             let [from, to] = positions(shard.into(), rotation);
             let copy = ShardCopy {
                 drive: from.member().number,
                 data: original.data,
+                part: original.number,
+                target_part: loc.part,
                 shard,
                 geometry,
                 size: original.size,
@@ -65,19 +161,11 @@ impl ErasureSet {
             };
             let on_node = stays_on_node(shard.into(), rotation);
             let copy = self.copy_shard(copy, [from, to], on_node, data, loc);
-            if lone_copy.is_ok() {
-                in_task(copy)
-            } else {
-                copy
-            }
+            if threads.is_ok() { in_task(copy) } else { copy }
         };
         let copies = (0..).take(len).map(start).collect();
         let Err(error) = await_all(copies, geometry.data()).await else {
-            return Some(Extent {
-                data,
-                rotation,
-                ..original.clone()
-            });
+            return Some(rotation);
         };
         tracing::debug!(%error, "failed to copy shard files; encoding the data instead");
         // A read of the data may not touch this shard.

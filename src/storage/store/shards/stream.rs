@@ -203,6 +203,15 @@ impl StoredVersion {
         &self.set.downloads
     }
 
+    /// Keeps all shard files until this is dropped, so that any ranges can be streamed even if the
+    /// version is replaced or deleted. Must precede the first stream.
+    pub fn pin_files(&self) {
+        if self.metadata.files().next().is_some() {
+            let open = || self.set.open_readers(&self.metadata.files().collect());
+            self.readers.get_or_init(open);
+        }
+    }
+
     /// Returns the set and the key under which the version was found.
     pub(crate) fn origin(&self) -> (&Arc<ErasureSet>, &KeyLocation) {
         (&self.set, &self.loc)

@@ -1,22 +1,20 @@
 //! Copies that use the shards of their source, instead of reading and encoding its data
 //! (`docs/internals/objects.md`).
 
-use std::sync::atomic::{AtomicBool, Ordering};
-
 use drive::RecordKey;
 use futures_util::future::BoxFuture;
 use quorum::DriveMask;
 use types::{BucketId, DataLocation, ObjectKey, VersionId};
 
-use crate::counters::CopyPath;
 use crate::error::{Error, WriteError};
 use crate::object::put::NOT_REUSABLE;
 use crate::protocol::write::{PutOutput, PutParams, StagedData, Versioning};
-use crate::record::metadata::Extent;
+use crate::record::metadata::ObjectMetadata;
+use crate::set::ErasureSet;
 use crate::shards::body::{Body, DynBody, ErasedBody};
+use crate::shards::copy::ExtentCopy;
 use crate::shards::staging::expect_end;
 use crate::shards::stream::StoredVersion;
-use crate::shards::unstage::UnstageGuard;
 use crate::store::Store;
 
 impl StoredVersion {
@@ -39,6 +37,9 @@ impl Store {
     ///
     /// `body` supplies everything else, including the [MD5](Body::known_md5), and must have no data.
     /// If `source` is encrypted, the new envelope must hold the same data key.
+    ///
+    /// A multipart source must be [replaced](StoredVersion::is_replaced_by) by the copy, which then
+    /// has its parts and its ETag. Other copies use [`copy_part`](crate::Multipart::copy_part).
     ///
     /// # Errors
     ///
@@ -66,55 +67,65 @@ impl Store {
         body: &'a mut dyn DynBody,
     ) -> BoxFuture<'a, Result<PutOutput, Error>> {
         Box::pin(async move {
-            let (DataLocation::File, [original], Some(md5)) = (
-                source.header.location,
-                &source.metadata.extents[..],
-                body.known_md5(),
-            ) else {
-                return Err(NOT_REUSABLE);
-            };
             let (loc, set) = self.locate_object(bucket, key).await?;
-            let geometry = set.geometry_for_size(set.geometry(put.class), put.size);
-            if (source.header.class, original.geometry, original.size)
-                != (put.class, geometry, put.size)
+            let (content, metadata) = if source.is_replaced_by(bucket, key, put.versioning) {
+                reuse_files(&set, source, put, body).await?
+            } else if let (DataLocation::File, [extent]) =
+                (source.header.location, &source.metadata.extents[..])
             {
-                return Err(NOT_REUSABLE);
-            }
-            let is_in_place = source.is_replaced_by(bucket, key, put.versioning);
-            let file = (!is_in_place).then(|| set.data_ids.next_file());
-            let file = file.transpose()?;
-            let is_accepted = AtomicBool::new(false);
-            let _unstage = UnstageGuard::new(&set, file, &is_accepted);
-            let extent = match file {
-                Some(data) => set.stage_copy(&loc, data, source, original).await,
-                None => Some(original.clone()),
-            };
-            let extent = extent.ok_or(NOT_REUSABLE)?;
-            expect_end(body, 0, 0).await?;
-            let mut metadata = body.finish(md5)?;
-            is_accepted.store(true, Ordering::Relaxed);
-            let etag = body.etag(md5);
-            metadata.extents = vec![Extent {
-                md5: etag.digest(),
-                ..extent
-            }];
-            let content = StagedData {
-                data_location: DataLocation::File,
-                etag,
-                frames: None,
-                ready: DriveMask::all(set.len()),
-                reuses_files: is_in_place,
-                may_commit: false.into(),
-            };
-            let written = self
-                .commit_put(&set, &loc, put, &content, &metadata, body)
-                .await?;
-            self.counters().count_copy(if is_in_place {
-                CopyPath::InPlace
+                let copy = ExtentCopy {
+                    version: source,
+                    extent,
+                    key: None,
+                };
+                set.stage_copy(&loc, copy, put.size, put.class, body)
+                    .await?
             } else {
-                CopyPath::OnDrives
-            });
-            Ok(written)
+                return Err(NOT_REUSABLE);
+            };
+            self.commit_put(&set, &loc, put, &content, &metadata, body)
+                .await
         })
     }
+}
+
+/// Returns the content and metadata of a version that takes over the shard files of `source`.
+async fn reuse_files(
+    set: &ErasureSet,
+    source: &StoredVersion,
+    put: &PutParams,
+    body: &mut dyn DynBody,
+) -> Result<(StagedData, ObjectMetadata), Error> {
+    let location = source.header.location;
+    let mut extents = source.metadata.extents.clone();
+    let (md5, etag) = match (location, &mut extents[..], body.known_md5()) {
+        (DataLocation::File, [extent], Some(md5)) if extent.size == put.size => {
+            let etag = body.etag(md5);
+            extent.md5 = etag.digest();
+            (md5, etag)
+        }
+        (DataLocation::Parts, ..) => (source.header.etag.digest(), source.header.etag),
+        _ => return Err(NOT_REUSABLE),
+    };
+    let is_part = location == DataLocation::Parts;
+    let is_current = |extent| set.has_current_geometry(extent, is_part, put.class);
+    if source.header.class != put.class || !extents.iter().all(is_current) {
+        return Err(NOT_REUSABLE);
+    }
+    expect_end(body, 0, 0).await?;
+    let metadata = ObjectMetadata {
+        extents,
+        // The drives find the records that share the files of parts by this ID.
+        upload: source.metadata.upload,
+        ..body.finish(md5)?
+    };
+    let content = StagedData {
+        data_location: location,
+        etag,
+        frames: None,
+        ready: DriveMask::all(set.len()),
+        reuses_files: true,
+        may_commit: false.into(),
+    };
+    Ok((content, metadata))
 }

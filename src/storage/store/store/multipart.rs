@@ -25,6 +25,7 @@ use crate::record::location::UploadLocation;
 use crate::record::metadata::ObjectMetadata;
 use crate::set::ErasureSet;
 use crate::shards::body::{Body, DynBody, ErasedBody};
+use crate::shards::copy::ExtentCopy;
 use crate::shards::unstage::UnstageGuard;
 use crate::store::Store;
 
@@ -181,7 +182,31 @@ impl<'a> Multipart<'a> {
     ) -> Result<Part, WriteError<B::Error>> {
         let mut body = ErasedBody::new(body);
         let result = self
-            .put_erased_part(bucket, key, upload, put, &mut body)
+            .put_erased_part(bucket, key, upload, put, None, &mut body)
+            .await;
+        result.map_err(|error| body.into_write_error(error))
+    }
+
+    /// Like [`Self::put_part`], but the part gets the stored bytes of `source`. Needs format level 10.
+    ///
+    /// `body` supplies everything else, including the [MD5](Body::known_md5), and must have no data.
+    ///
+    /// # Errors
+    ///
+    /// [`Cause::ShardsNotReusable`](crate::Cause::ShardsNotReusable) if the caller must stream the
+    /// data to [`Self::put_part`] instead. Nothing was written then. Otherwise as that function.
+    pub async fn copy_part<B: Body>(
+        self,
+        source: ExtentCopy<'_>,
+        bucket: BucketId,
+        key: &ObjectKey,
+        upload: SequenceNumber,
+        put: &PutPartParams,
+        body: &mut B,
+    ) -> Result<Part, WriteError<B::Error>> {
+        let mut body = ErasedBody::new(body);
+        let result = self
+            .put_erased_part(bucket, key, upload, put, Some(source), &mut body)
             .await;
         result.map_err(|error| body.into_write_error(error))
     }
@@ -192,6 +217,7 @@ impl<'a> Multipart<'a> {
         key: &'b ObjectKey,
         upload: SequenceNumber,
         put: &'b PutPartParams,
+        source: Option<ExtentCopy<'b>>,
         body: &'b mut dyn DynBody,
     ) -> BoxFuture<'b, Result<Part, Error>>
     where
@@ -200,9 +226,16 @@ impl<'a> Multipart<'a> {
         Box::pin(async move {
             let (upload_loc, set) = self.locate_upload(bucket, key, upload).await?;
             let loc = upload_loc.part(put.number);
-            let (content, mut metadata) = set
-                .stage_body(&loc, put.size, put.class, None, body)
-                .await?;
+            let (content, mut metadata) = match source {
+                Some(source) => {
+                    set.stage_copy(&loc, source, put.size, put.class, body)
+                        .await?
+                }
+                None => {
+                    set.stage_body(&loc, put.size, put.class, None, body)
+                        .await?
+                }
+            };
             let staged = UnstageGuard::for_staged(&set, &content, &metadata);
             let checksum = metadata.checksums.pop();
             let extent = metadata.extents.first_mut().ok_or(Error::Damaged)?;

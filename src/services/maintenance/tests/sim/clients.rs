@@ -280,6 +280,7 @@ impl Client {
             parts,
             etag,
             checksum: None,
+            reserved_version: None,
             now,
             context: None,
         };

@@ -205,6 +205,7 @@ fn arb_op() -> impl Strategy<Value = KeyOp> {
                 parts: parts.collect(),
                 etag: Etag::Md5([1; 16]),
                 checksum: Some(checksum(vec![4; 20])),
+                reserved_version: Some(VersionId::Versioned(SequenceNumber::from_bytes([5; 16]))),
                 now,
                 context: None,
             }))

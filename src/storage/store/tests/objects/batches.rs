@@ -53,6 +53,7 @@ fn encryptor(size: usize) -> StreamEncryptor {
         number: 0,
         size: size as u64,
         salt: [2; 16],
+        copied_key: None,
     };
     StreamEncryptor::new(&DataKey::new(&[1; 32]), &part)
 }

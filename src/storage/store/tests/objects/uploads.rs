@@ -113,6 +113,7 @@ pub(crate) fn complete_params(
         etag: etag(&parts),
         parts,
         checksum: None,
+        reserved_version: None,
         now: now(),
         context: None,
     }
