@@ -13,13 +13,17 @@ use notify::{ListenRequest, Notifier};
 use replication::Replicator;
 use s3_types::{Domains, ErrorCode, Owner, S3Error, WebsiteEndpoint};
 use store::{Store, Upload};
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 use types::{BucketId, BucketName, ObjectKey, SequenceNumber};
 
 use crate::error::map_store_error;
 use crate::ignored_acls::IgnoredAcls;
 use crate::quota::Quotas;
 use crate::upload_id::UploadIds;
+
+/// How many requests may copy several parts at once. Admission control counts the memory of only one
+/// part for each.
+const CONCURRENT_COPIES_MAX: usize = 2;
 
 /// Streams the selected events of all nodes as JSON lines, until the receiver is dropped or this
 /// node stops.
@@ -79,6 +83,8 @@ pub struct S3Handler {
     pub(crate) notifier: Arc<Notifier>,
     pub(crate) subscribe: EventSubscriber,
     pub(crate) owner: Owner,
+    /// Admits the copies of multipart objects that may copy several parts at once.
+    pub(crate) concurrent_copies: Semaphore,
 }
 
 impl S3Handler {
@@ -103,6 +109,7 @@ impl S3Handler {
             notifier: config.notifier,
             subscribe: config.subscribe,
             owner: Owner::of_deployment(),
+            concurrent_copies: Semaphore::new(CONCURRENT_COPIES_MAX),
         }
     }
 

@@ -111,24 +111,8 @@ pub(crate) async fn create(
         class,
         now: req.now,
     };
-    let created = handler.store.multipart().create(bucket.id(), &op.key, &new);
-    let created = reservation.commit(created).await;
-    let id = created.map_err(|error| map_store_error(&error))?;
-    // A concurrent re-wrap may have missed this upload, and an upload's envelope cannot be
-    // replaced.
-    if sse_mode
-        .as_ref()
-        .is_some_and(|sse_mode| sse_mode.has_outdated_key(handler))
-    {
-        let aborted = handler
-            .store
-            .multipart()
-            .abort(bucket.id(), &op.key, id, req.now)
-            .await;
-        aborted.map_err(|error| map_store_error(&error))?;
-        let reason = "Encryption keys were rotated during the request. Please try again.";
-        return Err(S3Error::new(ErrorCode::ServiceUnavailable, reason));
-    }
+    let started = start_upload(handler, object, &new, sse_mode.as_ref());
+    let id = reservation.commit(started).await?;
     let id = handler.upload_ids.format(bucket.id(), op.key.as_str(), id);
     let document = s3_types::initiate_result(&op.bucket, &op.key, &id);
     let mut response =
@@ -140,6 +124,27 @@ pub(crate) async fn create(
             .with_header_str("x-amz-checksum-type", spec.kind.as_str());
     }
     Ok(response)
+}
+
+/// Creates an upload in the store. `sse_mode` has its new envelope.
+pub(crate) async fn start_upload(
+    handler: &S3Handler,
+    object: ObjectRef<'_>,
+    new: &NewUpload,
+    sse_mode: Option<&SseMode>,
+) -> Result<SequenceNumber, S3Error> {
+    let (uploads, ObjectRef { bucket, key }) = (handler.store.multipart(), object);
+    let created = uploads.create(bucket, key, new).await;
+    let id = created.map_err(|error| map_store_error(&error))?;
+    // A concurrent re-wrap may have missed this upload, and an upload's envelope cannot be
+    // replaced.
+    if sse_mode.is_some_and(|sse_mode| sse_mode.has_outdated_key(handler)) {
+        let aborted = uploads.abort(bucket, key, id, new.now).await;
+        aborted.map_err(|error| map_store_error(&error))?;
+        let reason = "Encryption keys were rotated during the request. Please try again.";
+        return Err(S3Error::new(ErrorCode::ServiceUnavailable, reason));
+    }
+    Ok(id)
 }
 
 /// Checks that a part declares the upload's checksum algorithm. The checksum is optional if the
@@ -368,6 +373,7 @@ pub(crate) async fn complete(
             parts: validated.parts,
             etag: sse::stored_etag(handler, object, sse_mode, validated.etag),
             checksum,
+            reserved_version: None,
             now,
             context: Some(req.event_context()),
         };

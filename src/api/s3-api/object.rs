@@ -5,13 +5,13 @@ pub(crate) mod force_delete;
 pub(crate) mod foreign;
 pub(crate) mod form;
 pub(crate) mod lock;
+pub(crate) mod new_version;
 pub(crate) mod quota;
 pub(crate) mod tagging;
 mod veeam;
 
-use std::sync::{Arc, OnceLock};
+use std::sync::OnceLock;
 
-use admission::Connection;
 use auth::Action;
 use futures_util::StreamExt;
 use http::StatusCode;
@@ -26,8 +26,7 @@ use s3_types::{
     S3Error, WRITE_LEN_MAX, WriteConditions,
 };
 use store::{
-    DeleteParams, EtagPattern, Extent, InlineFrames, ObjectMetadata, Preconditions, PutParams,
-    StoredVersion,
+    DeleteParams, EtagPattern, Extent, InlineFrames, ObjectMetadata, Preconditions, StoredVersion,
 };
 use types::{
     BucketName, ByteRange, Etag, ObjectKey, RangeSpec, SequenceNumber, Timestamp, VersionId,
@@ -39,15 +38,14 @@ use crate::events::publish_read;
 use crate::expiration::{expiration_of, with_expiration};
 use crate::handler::S3Handler;
 use crate::metadata::from_stored_checksum;
-use crate::object::quota::estimate_charge;
-use crate::quota::WriteCharge;
-use crate::replication_status::{initial_status, status_of, with_status};
+use crate::object::new_version::NewVersion;
+use crate::replication_status::{status_of, with_status};
 use crate::request::authorization::VersionTarget;
 use crate::request::body::RequestBody;
 use crate::request::{ReauthorizedBody, S3Request};
 use crate::response::{ObjectBytes, S3Response};
 use crate::revision;
-use crate::sse::{self, EncryptingBody, ObjectRef, SseMode};
+use crate::sse::{self, ObjectRef, SseMode};
 use crate::versioning::store_versioning;
 
 pub(crate) const VERSION_ID: HeaderName = HeaderName::from_static("x-amz-version-id");
@@ -195,7 +193,6 @@ pub(crate) async fn write(
     handler.check_bucket_writable(&op.bucket, bucket.id())?;
     lock::check_new_lock(&bucket, op.new.lock, req)?;
     let class = op.new.storage_class;
-    let now = req.now;
     let foreign = req.foreign.as_deref();
     body.metadata = new_metadata(op.new);
     body.metadata.is_public = req.sets_public_acl;
@@ -213,55 +210,29 @@ pub(crate) async fn write(
         Some(foreign) => foreign::new_version(handler, object_ref, sse_mode.as_ref(), foreign)?,
         None => preconditions(handler, object_ref, &op.conditions)?,
     };
-    let check_early = body.should_reject_early();
-    let verify_md5 = body.has_md5();
-    let plain_size = body.size();
-    let charge = estimate_charge(&op.key, plain_size, &body.metadata);
-    let body = ReauthorizedBody { handler, req, body };
-    let mut body = EncryptingBody::new(
+    let version = NewVersion {
         handler,
-        object_ref,
-        sse_mode.as_mut(),
-        body,
-        0,
-        plain_size,
-        verify_md5,
-    )?;
-    let put = PutParams {
-        versioning: store_versioning(&bucket, &op.key),
-        preconditions,
+        req,
+        bucket: &bucket,
+        key: &op.key,
         size: body.size(),
         class,
-        now,
-        context: Some(req.event_context()),
+        tags: &tags,
+        preconditions,
+        checks_early: body.should_reject_early(),
     };
-    let reservation = handler
-        .reserve_quota(&bucket, &op.key, req, WriteCharge::Version(charge))
-        .await?;
-    if check_early {
-        check_preconditions(handler, object_ref, &put.preconditions).await?;
+    let (charge, verify_md5) = (version.charge(&body.metadata), body.has_md5());
+    let body = ReauthorizedBody { handler, req, body };
+    let written = version.write(charge, sse_mode.as_mut(), body, verify_md5, None);
+    let mut written = written.await.map_err(map_write_error)?;
+    if let Some(foreign) = foreign {
+        written.etag = foreign.etag.unwrap_or(written.etag);
+        let modified = foreign.modified.map(|modified| modified.to_timestamp());
+        written.modified = modified.unwrap_or(written.modified);
     }
-    let reservation = reservation.start_write(req.body_complete());
-    let written = handler
-        .store
-        .put(bucket.id(), &op.key, &put, &mut body)
-        .await;
-    reservation.finish(written.is_ok());
-    let mut written = written.map_err(map_write_error)?;
-    body.rewrap_if_outdated(written.version).await?;
-    let etag = foreign
-        .and_then(|foreign| foreign.etag)
-        .unwrap_or(body.client_etag(written.etag));
-    let modified = foreign.and_then(|foreign| Some(foreign.modified?.to_timestamp()));
-    let modified = modified.or(store::Body::finished_at(&body)).unwrap_or(now);
-    let sse_mode = sse_mode.as_ref();
-    sse::decrypt_checksums(sse_mode, &mut written.checksums)?;
+    let etag = written.etag;
     let response = S3Response::empty(StatusCode::OK).with_header(ETAG, &format!("\"{etag}\""));
-    let expiration = expiration_of(handler, &bucket, &op.key, plain_size, &tags, modified);
-    let response = sse::add_headers(with_expiration(response, expiration), sse_mode);
-    let versioned = bucket.versioning != cluster_state::Versioning::Off;
-    let response = with_version(response, versioned, written.version);
-    let response = with_status(response, initial_status(req, &bucket, &op.key, &tags));
+    let response = version.add_headers(sse::add_headers(response, sse_mode.as_ref()), &written);
     Ok((with_checksums(response, &written.checksums), etag))
 }
 
@@ -706,10 +677,7 @@ pub(crate) async fn get(
     op: &ReadObject,
     req: &S3Request,
 ) -> Result<S3Response, S3Error> {
-    let mut starter = ReadStarter {
-        client: Some(&req.body_state.admission),
-        ..ReadStarter::default()
-    };
+    let mut attempts = ReadAttempts::default();
     loop {
         let plan = match plan_read(handler, op, req, "GET").await {
             Ok(plan) => plan,
@@ -719,7 +687,10 @@ pub(crate) async fn get(
         let range = plan.range;
         let sse_mode = plan.sse_mode.as_ref();
         let response = sse::add_headers(response, sse_mode);
-        if let Some(bytes) = starter.try_start(plan.found, range, sse_mode).await? {
+        let may_retry = attempts.begin(&plan.found);
+        let client = &req.body_state.admission;
+        let bytes = download::start(client, plan.found, range, sse_mode).await?;
+        if let Some(bytes) = read_first(bytes, may_retry).await? {
             return Ok(response.with_stream(range.len(), bytes));
         }
     }
@@ -728,41 +699,38 @@ pub(crate) async fn get(
 /// Maximum lookups of a key whose data keeps being replaced between lookup and read.
 const READ_ATTEMPTS_MAX: usize = 4;
 
-/// Reads the first bytes before a response starts, so that corruption produces an error response
-/// rather than a truncated body.
+/// Counts the attempts of one request to read a key.
 #[derive(Default)]
-pub(crate) struct ReadStarter<'a> {
-    /// The connection that the data is sent on, unless it is copied.
-    client: Option<&'a Arc<Connection>>,
-    attempts: usize,
+pub(crate) struct ReadAttempts {
+    count: usize,
     last_seq: Option<SequenceNumber>,
 }
 
-impl ReadStarter<'_> {
-    /// Starts reading a version that was just looked up.
-    ///
-    /// Returns `None` if the lookup should be repeated: the data of a concurrently overwritten
-    /// version is gone, which looks like corruption.
-    pub(crate) async fn try_start(
-        &mut self,
-        found: StoredVersion,
-        range: ByteRange,
-        sse_mode: Option<&SseMode>,
-    ) -> Result<Option<ObjectBytes>, S3Error> {
-        self.attempts += 1;
+impl ReadAttempts {
+    /// Counts an attempt to read a version that was just looked up. Returns whether another lookup
+    /// may follow.
+    pub(crate) fn begin(&mut self, found: &StoredVersion) -> bool {
+        self.count += 1;
         let before = self.last_seq.replace(found.header.seq);
-        let can_retry = self.attempts < READ_ATTEMPTS_MAX && before != self.last_seq;
-        let mut bytes = match self.client {
-            Some(client) => download::start(client, found, range, sse_mode).await?,
-            None => sse::plaintext_stream(found.into(), range, sse_mode.map(SseMode::data_key)),
-        };
-        let first = match bytes.next().await {
-            Some(Err(store::Error::Damaged)) if can_retry => return Ok(None),
-            first => first.transpose().map_err(|error| map_store_error(&error))?,
-        };
-        let first = futures_util::stream::iter(first.map(Ok));
-        Ok(Some(first.chain(bytes).boxed()))
+        self.count < READ_ATTEMPTS_MAX && before != self.last_seq
     }
+}
+
+/// Reads the first bytes before a response starts, so that corruption produces an error response
+/// rather than a truncated body.
+///
+/// Returns `None` if the lookup should be repeated: the data of a concurrently overwritten version
+/// is gone, which looks like corruption.
+pub(crate) async fn read_first(
+    mut bytes: ObjectBytes,
+    may_retry: bool,
+) -> Result<Option<ObjectBytes>, S3Error> {
+    let first = match bytes.next().await {
+        Some(Err(store::Error::Damaged)) if may_retry => return Ok(None),
+        first => first.transpose().map_err(|error| map_store_error(&error))?,
+    };
+    let first = futures_util::stream::iter(first.map(Ok));
+    Ok(Some(first.chain(bytes).boxed()))
 }
 
 pub(crate) async fn head(

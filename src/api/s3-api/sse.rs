@@ -62,6 +62,7 @@ pub(crate) struct SseMode {
 type Salts = [Salt; 2];
 
 /// The encryption mode as reported in response headers.
+#[derive(Clone)]
 enum ReportedSse {
     /// SSE-C, with the key's MD5 in Base64.
     SseC(String),
@@ -88,6 +89,16 @@ impl SseMode {
         Self {
             key,
             reported,
+            new_envelope: None,
+            salts: None,
+        }
+    }
+
+    /// Returns the encryption of one part, which has no envelope of its own.
+    pub(crate) fn for_part(&self) -> Self {
+        Self {
+            key: self.key.clone(),
+            reported: self.reported.clone(),
             new_envelope: None,
             salts: None,
         }
@@ -173,6 +184,11 @@ impl WrappingKey {
         Ok(Some(Self { kind, key }))
     }
 
+    /// Returns the kind of the envelopes that this key creates.
+    pub(crate) fn kind(&self) -> &EnvelopeKind {
+        &self.kind
+    }
+
     /// Puts the envelope of an object in `metadata`. Generates its data key, unless one is `kept`.
     pub(crate) fn wrap(
         &self,
@@ -212,21 +228,26 @@ pub(crate) async fn for_new_object(
     wrapping_key.map(wrap).transpose()
 }
 
-/// Returns whether a copy may keep the stored bytes and the data key of its source.
+/// Returns whether a copy with an envelope of the kind `target` may keep the stored bytes of its
+/// source, and so the key that decrypts them.
 ///
-/// A data key never passes between a client's key and a master key. Two versions share one only
+/// Such a key never passes between a client's key and a master key. Two versions share one only
 /// under the same key, so that withdrawing a key still makes all of its data unreadable. A copy that
 /// `replaces_source` may change the key, like a re-wrap.
-pub(crate) fn may_keep_data_key(
-    source: &ObjectMetadata,
-    target: Option<&WrappingKey>,
+pub(crate) fn may_keep_stored_bytes(
+    source: &StoredVersion,
+    target: Option<&EnvelopeKind>,
     req: &S3Request,
     replaces_source: bool,
 ) -> bool {
-    let (Some(kind), Some(target)) = (envelope_kind(source), target) else {
-        return source.envelope.is_none() && target.is_none();
+    let (Some(kind), Some(target)) = (envelope_kind(&source.metadata), target) else {
+        return source.metadata.envelope.is_none() && target.is_none();
     };
-    let is_same_key = match (kind.key(), target.kind.key()) {
+    // With SSE-S3, the ETag is made of MD5s.
+    if matches!(target, EnvelopeKind::SseS3(_)) && !has_encrypted_md5s(source) {
+        return false;
+    }
+    let is_same_key = match (kind.key(), target.key()) {
         (Some(old), Some(new)) => old.master_path() == new.master_path(),
         (None, None) => {
             let [old, new] = [&req.keys.source, &req.keys.object].map(Option::as_ref);
@@ -436,32 +457,32 @@ pub(crate) fn stored_etag(
     }
 }
 
-/// Returns the MD5 of a range of a version's plaintext, if that is stored: the range must be exactly
-/// one part, which was not written with SSE-C or SSE-KMS.
+/// Returns whether a version was written with SSE-S3. The form of its ETag shows that, whereas a batch
+/// job or a copy onto itself can change the mode of its envelope.
+fn has_encrypted_md5s(found: &StoredVersion) -> bool {
+    matches!(
+        found.header.etag,
+        Etag::EncryptedMd5(_) | Etag::EncryptedMultipart(..)
+    )
+}
+
+/// Returns the MD5 of the plaintext of one of a version's extents, unless it was written with SSE-C
+/// or SSE-KMS.
 pub(crate) fn stored_md5(
     handler: &S3Handler,
     object: ObjectRef<'_>,
     found: &StoredVersion,
-    range: ByteRange,
+    extent: &Extent,
 ) -> Option<[u8; 16]> {
-    let mut end = 0;
-    let extent = found.metadata.extents.iter().find(|extent| {
-        let start = end;
-        end += extent.plain_size();
-        range == ByteRange { start, end }
-    })?;
+    if !has_encrypted_md5s(found) {
+        return extent.salt.is_none().then_some(extent.md5);
+    }
     let scope = EtagContext {
         bucket: object.bucket,
         key: object.key.as_str(),
         part: extent.number,
     };
-    // The form of the ETag shows the original mode, whereas a batch job can change the envelope's.
-    match found.header.etag {
-        Etag::EncryptedMd5(_) | Etag::EncryptedMultipart(..) => {
-            Some(handler.etag_cipher.decrypt_md5(scope, extent.md5))
-        }
-        Etag::Md5(_) | Etag::Multipart(..) => extent.salt.is_none().then_some(extent.md5),
-    }
+    Some(handler.etag_cipher.decrypt_md5(scope, extent.md5))
 }
 
 /// Decrypts checksums in place. Does nothing without a data key.

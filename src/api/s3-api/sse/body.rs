@@ -33,8 +33,6 @@ struct EncryptionState<'a> {
     /// Hashes the plaintext, if `Content-MD5` must be verified and the store does not hash it.
     md5: Option<Md5>,
     checksum_salt: Salt,
-    /// The digest of the ETag, set when the body ends.
-    etag_md5: [u8; 16],
     renewal: Option<Box<EnvelopeRenewal>>,
     /// The envelope passed to the store, if it replaced the original one.
     renewed_envelope: Option<Box<Envelope>>,
@@ -83,7 +81,6 @@ impl<'a, B: Body> EncryptingBody<'a, B> {
             run,
             md5: (verify_md5 && !sse_mode.encrypts_etag()).then(Md5::new),
             checksum_salt,
-            etag_md5: [0; 16],
             renewal: None,
             renewed_envelope: None,
         };
@@ -100,13 +97,6 @@ impl<'a, B: Body> EncryptingBody<'a, B> {
     /// Returns the number of bytes that the store receives.
     pub(crate) fn size(&self) -> u64 {
         self.size
-    }
-
-    /// Returns the ETag to report to the client after the write.
-    pub(crate) fn client_etag(&self, stored: Etag) -> Etag {
-        self.state
-            .as_ref()
-            .map_or(stored, |state| Etag::Md5(state.etag_md5))
     }
 
     /// Re-wraps the committed version's envelope if its key is outdated. Call this before
@@ -203,7 +193,6 @@ impl<B: Body<Error = S3Error>> Body for EncryptingBody<'_, B> {
         let Some(state) = &mut self.state else {
             return self.body.finish(md5);
         };
-        state.etag_md5 = md5;
         let plaintext_md5 = match state.md5.take() {
             Some(hasher) => hasher.finalize().into(),
             None if state.sse_mode.encrypts_etag() => md5,

@@ -4,15 +4,14 @@ use std::sync::Arc;
 
 use cluster_state::ClusterState;
 use crypto::{CryptoError, DataKey, Envelope, EnvelopeKind, EtagCipher, EtagContext};
-use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use kms::Keyring;
 use replication::{Failure, Plaintext, VersionDecryptor};
-use store::{Checksum, Extent, Store, StoredVersion, Verification};
-use types::{BucketId, ByteRange, DeploymentId, ObjectKey};
+use store::{Checksum, Extent, Store, StoredVersion};
+use types::{BucketId, DeploymentId, ObjectKey};
 
 use crate::metadata::from_stored_checksum;
-use crate::sse::decrypt::decrypt_shared;
+use crate::sse::plaintext_stream;
 
 /// Decrypts the versions that use SSE-S3 or SSE-KMS.
 pub struct ReplicationDecryptor {
@@ -98,14 +97,8 @@ impl VersionDecryptor for ReplicationDecryptor {
             let etag = self.etag_cipher.decrypt(scope(0), found.header.etag);
             let found = Arc::clone(found);
             let read = move |range| {
-                let stream =
-                    |range| Arc::clone(&found).stream_with(range, Verification::FrameChecksums);
-                // The first range determines which files stay open, and later parts need theirs.
-                drop(stream(ByteRange::full(u64::MAX)));
-                match &data_key {
-                    Some(data_key) => decrypt_shared(Arc::clone(&found), range, data_key),
-                    None => stream(range).boxed(),
-                }
+                found.pin_files();
+                plaintext_stream(Arc::clone(&found), range, data_key.as_ref())
             };
             Ok(Plaintext {
                 etag,
