@@ -14,7 +14,7 @@ use http::header::IF_NONE_MATCH;
 use http::{HeaderMap, HeaderValue};
 use indicatif::{ProgressBar, ProgressStyle};
 use s3_client::Stored;
-use s3_types::ChecksumAlgorithm;
+use s3_types::{ChecksumAlgorithm, REVISION, WRITE_LEN_MAX};
 use serde_json::{Value, json};
 use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
@@ -41,7 +41,8 @@ use crate::upload::{PartOptions, Upload, metadata_headers};
 const DEFAULT_CONCURRENCY: usize = 16;
 /// Limit on concurrent large copies, each of which sends several requests at once.
 const LARGE_COPY_CONCURRENCY: usize = 2;
-/// Threshold and minimum part size of server-side multipart copies, which keep each request short.
+/// Threshold and minimum part size of server-side multipart copies, which keep each request to other
+/// servers short.
 const COPY_PART_LEN: u64 = 128 << 20;
 /// S3's size limit for a single PutObject or UploadPart request.
 pub(crate) const MAX_SINGLE_PUT_LEN: u64 = 5 << 30;
@@ -571,12 +572,19 @@ impl Copier {
                 tags::read(&object.client, &object.remote, object.version.as_deref()).await?;
             headers.insert("x-amz-tagging", tags::header(&tags)?);
         }
+        // A Sarsen server that reports revisions copies any object on its drives, with its parts.
+        let has_revision = head.is_some_and(|head| head.headers.contains_key(REVISION));
+        let single_copy_len_max = if has_revision {
+            WRITE_LEN_MAX
+        } else {
+            COPY_PART_LEN
+        };
         let mut upload = self.new_upload(remote, headers)?;
         upload.conditions.extend(conditions.clone());
         if !is_server_side {
             return upload.run(object.download(None).await?).await;
         }
-        if object.entry.size > COPY_PART_LEN && !self.options.disable_multipart {
+        if object.entry.size > single_copy_len_max && !self.options.disable_multipart {
             return match copy_in_parts(&object, &upload, Some(upload.algorithm)).await {
                 // MinIO does not compute checksums for copied parts.
                 Err(error)
