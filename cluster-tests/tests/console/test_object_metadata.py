@@ -19,9 +19,9 @@ def describe(s3, target):
 
 
 def lower_copy_limit(route):
-    """Serves a script that copies every object in parts, as the console does above 5 GiB."""
+    """Serves a script that copies every object in parts, as the console does above 5 TiB."""
     response = route.fetch(url=route.request.url.replace(HOST, "127.0.0.1"))
-    route.fulfill(body=response.text().replace("5*2**30", "0"), content_type="text/javascript")
+    route.fulfill(body=response.text().replace("5*2**40", "0"), content_type="text/javascript")
 
 
 @pytest.mark.parametrize("bucket", ["whole", pytest.param("in-parts", marks=pytest.mark.slow)])

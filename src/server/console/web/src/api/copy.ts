@@ -16,7 +16,7 @@ import {
 } from "./objects";
 import { childText } from "./xml";
 
-const MAX_SINGLE_COPY_BYTES = 5 * 2 ** 30;
+const MAX_SINGLE_COPY_BYTES = 5 * 2 ** 40;
 const COPY_PART_BYTES = 256 * 2 ** 20;
 export const USER_METADATA_PREFIX = "x-amz-meta-";
 export const CONTENT_HEADERS = [
@@ -73,7 +73,7 @@ interface CopyOptions {
   signal?: AbortSignal;
 }
 
-/** Copies the object that `head` describes, with its tags. Above 5 GiB, copies it in parts. */
+/** Copies the object that `head` describes, with its tags. Above 5 TiB, copies it in parts. */
 export async function writeCopy(
   source: ObjectRef,
   head: ObjectHead,
