@@ -1,6 +1,7 @@
 """The rows that write, read, copy and delete objects."""
 
 import concurrent.futures
+import dataclasses
 import re
 import urllib.parse
 from typing import Any
@@ -154,25 +155,34 @@ def part_rows(sizes: Sizes) -> list[Row]:
     ]
 
 
-def copy_row(source: Objects, clients: int, limit: int, **fields: Any) -> Row:
+@dataclasses.dataclass(frozen=True)
+class MultipartObjects(Objects):
+    """A dataset that is uploaded in parts of the AWS CLI's size."""
+
+    def __call__(self, deployment: Deployment) -> None:
+        deployment.run("multipart", prefix=self.prefix, size=self.size, part_size=PART, ops=self.keys)
+        deployment.run("get", **self.flags, ops=self.keys, shuffle=0)
+
+
+def copy_row(source: Objects, clients: int, limit: int, suffix: str = "", **fields: Any) -> Row:
     def measure(trial: Trial) -> Result:
         flags: dict[str, Any] = {"prefix": f"{new_name()}/", "size": source.size, "source": source.first_path}
         request = {"method": "PUT", "body": "", "header": f"x-amz-copy-source:{source.first_path}"}
         result = trial.load("request", **flags, **request, expect="<ETag>", clients=clients, keys=limit, ops=limit)
         return read_back(trial.server, result, **flags)
 
-    return Row(
-        measure=measure, datasets=(source,), **describe("CopyObject", source.size, clients, "unsigned"), **fields
-    )
+    fields |= describe("CopyObject", source.size, clients, "unsigned")
+    fields["label"] += suffix
+    return Row(measure=measure, datasets=(source,), **fields)
 
 
-def copy_rows(sizes: Sizes) -> list[Row]:
-    huge = Objects("huge/", sizes.huge, 1)
+def large_copy_rows(huge: Objects, part_size: int, suffix: str, **fields: Any) -> list[Row]:
+    """Returns the rows that copy `huge`. UploadPartCopy uses ranges of `part_size`."""
     path = huge.first_path
 
     def measure_part_copy(trial: Trial) -> Result:
         server, prefix = trial.server, f"{new_name()}/"
-        query, part_size = start_upload(server, prefix), max(sizes.large, MIN_PART)
+        query = start_upload(server, prefix)
 
         def copy_part(first: int) -> str:
             span = f"bytes={first}-{min(first + part_size, huge.size) - 1}"
@@ -204,17 +214,24 @@ def copy_rows(sizes: Sizes) -> list[Row]:
 
     text = size_text(huge.size)
     return [
-        copy_row(Objects("copied/", 64 * KIB, 1), 16, sizes.huge // (64 * KIB)),
-        copy_row(huge, 1, 1, targets=target(4), is_headline=True),
-        Row(f"UploadPartCopy {text}, 4 clients", measure_part_copy, (huge,), huge.size, "MiB/s"),
+        copy_row(huge, 1, 1, suffix, targets=target(4), **fields),
+        Row(f"UploadPartCopy {text}, 4 clients{suffix}", measure_part_copy, (huge,), huge.size, "MiB/s"),
         Row(
-            f"Copy {text} onto itself",
+            f"Copy {text} onto itself{suffix}",
             measure_copy_onto_itself,
             (huge,),
             unit="ms",
             targets=target(1.2),
-            is_headline=True,
+            **fields,
         ),
+    ]
+
+
+def copy_rows(sizes: Sizes) -> list[Row]:
+    return [
+        copy_row(Objects("copied/", 64 * KIB, 1), 16, sizes.huge // (64 * KIB)),
+        *large_copy_rows(Objects("huge/", sizes.huge, 1), max(sizes.large, MIN_PART), "", is_headline=True),
+        *large_copy_rows(MultipartObjects("huge-parts/", sizes.huge, 1), PART, ", multipart source"),
     ]
 
 
