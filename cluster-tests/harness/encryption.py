@@ -103,14 +103,17 @@ def data_key(parent_key, envelope, deployment, record, metadata):
     return key
 
 
-def run_key(key, number, size, salt):
-    return hkdf(key, salt, b"sarsen run v1" + struct.pack("<HQ", number, size))
+def run_key(key, number, size, salt, copied_key=None):
+    info = struct.pack("<HQ", number, size)
+    if copied_key:
+        return bytes(a ^ b for a, b in zip(copied_key, hkdf(key, salt, b"sarsen pad v1" + info), strict=True))
+    return hkdf(key, salt, b"sarsen run v1" + info)
 
 
-def decrypt_run(key, number, salt, encrypted):
+def decrypt_run(key, number, salt, encrypted, copied_key=None):
     packages = [encrypted[offset : offset + 65_552] for offset in range(0, len(encrypted), 65_552)]
     size = len(encrypted) - 16 * len(packages)
-    key = run_key(key, number, size, salt)
+    key = run_key(key, number, size, salt, copied_key)
     last = len(packages) - 1
     return b"".join(
         gcm_decrypt(key, bytes(7) + struct.pack(">I?", offset, offset == last), package)
@@ -169,8 +172,11 @@ def decrypt_objects(server, parent_key):
             continue
         metadata = [*parse_strings(sections.get(1, b"")), b"", b"", *parse_strings(sections.get(2, b""))]
         key = data_key(parent_key, sections[8], drives[0].deployment, record, metadata)
+        copied_keys = dict(struct.iter_unpack("<H32s", sections.get(150, b"")))
         runs = [
-            decrypt_run(key, extent.number, extent.salt, read_extent(drives, record, extent))
+            decrypt_run(
+                key, extent.number, extent.salt, read_extent(drives, record, extent), copied_keys.get(extent.number)
+            )
             for extent in record.extents
         ]
         found[record.record_key[9:].partition(b"\0")[0].decode()] = b"".join(runs), record

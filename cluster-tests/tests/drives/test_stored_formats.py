@@ -16,7 +16,7 @@ import pytest
 from harness import FIXTURES, KIB, MIB, SECRET, Server, assert_equal, assert_error, body, layout, wait_until
 from harness.admin_api import admin_request
 from harness.cli import ALIAS, client
-from harness.copies import copy_path
+from harness.copies import MULTIPART, SINGLE, copy_path
 from harness.encryption import KEY, assert_start_fails, connect, sse_c_params
 from harness.healing import PUBLIC_METRICS, run_census, wait_healed, wipe_drive
 from harness.iam import admin, policy, statement
@@ -221,17 +221,21 @@ def test_archived_drives_are_readable_and_healable(name):
         verify_cluster_state(server.start())
 
 
-def test_copies_use_the_shards_of_their_source_only_at_level_10():
+@pytest.mark.parametrize("shape", [SINGLE, MULTIPART], ids=["single", "multipart"])
+def test_copies_use_the_shards_of_their_source_only_at_level_10(shape):
     server = Server(variables=VARIABLES)
     extract("level-9", server.home)
     with server:
-        s3, data = server.client(), LARGE["plain"]
-        s3.put_object(Bucket="objects", Key="source", Body=data)
-        params = {"Bucket": "objects", "CopySource": "objects/source", "MetadataDirective": "REPLACE"}
-        for paths in (["streamed", "streamed"], ["in_place", "on_drives"]):
-            assert [copy_path(server, s3, Key=key, **params)[0] for key in ("source", "copy")] == paths
-            assert s3.get_object(Bucket="objects", Key="copy")["Body"].read() == data
+        s3, sources = server.client(), ("first", "second")
+        for source in sources:
+            shape.put(s3, "objects", source)
+        for source, paths in zip(sources, (["streamed", "streamed"], ["on_drives", "in_place"]), strict=True):
+            params = {"Bucket": "objects", "CopySource": f"objects/{source}", "MetadataDirective": "REPLACE"}
+            assert [copy_path(server, s3, Key=key, **params)[0] for key in ("copy", source)] == paths
+            got = s3.get_object(Bucket="objects", Key="copy")
+            assert got["Body"].read() == shape.data
             if "streamed" in paths:
+                assert "-" not in got["ETag"]
                 admin_request(server, "POST", "update/finalize")
 
 

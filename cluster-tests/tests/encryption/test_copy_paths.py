@@ -1,15 +1,17 @@
 """Copies that keep the ciphertext of their source give the same results as those that encode it again."""
 
 import base64
+import contextlib
+import hashlib
 import itertools
 import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from harness import KIB, MIB, Server, assert_error, body, crc32, shard_files, wait_until
+from harness import MIB, Server, assert_error, body, shard_files, wait_until
 from harness.cluster.lab import Lab
-from harness.copies import copy_path, wait_committed
+from harness.copies import MULTIPART, SINGLE, Shape, copy_path, wait_committed
 from harness.encryption import (
     KEY,
     OTHER,
@@ -24,10 +26,11 @@ from harness.events import Receiver, event_rule, put_event_rules, summarize
 from harness.healing import PUBLIC_METRICS, flip_bit, run_census
 from harness.key_rotation import finish_rewrap, json_request, restart, run_batch, static_keys
 from harness.metrics import MetricsPage
-from harness.multipart import PART, complete_upload, create_upload, upload_parts
+from harness.multipart import PART, complete_upload, create_upload
 from harness.s3 import get_tags, set_versioning
 
-DATA = body("copy paths", 200 * KIB)
+DATA = SINGLE.data
+EACH_SHAPE = pytest.mark.parametrize("shape", [SINGLE, MULTIPART], ids=["single", "multipart"])
 REPLACE = {"MetadataDirective": "REPLACE", "Metadata": {"new": "1"}}
 CONTEXT = base64.b64encode(b'{"a":"b"}').decode()
 # The parameters of each mode, and the key under which it wraps data keys.
@@ -70,63 +73,110 @@ def node():
         yield server
 
 
-@pytest.mark.slow
-@pytest.mark.parametrize("is_in_place", [True, False])
-def test_copy_between_all_encryption_modes(is_in_place):
+@contextlib.contextmanager
+def server_for_all_modes():
     server = new_tls_server()
     server.variables = {**PUBLIC_METRICS, "SARSEN_KMS_AUTO_ENCRYPTION": "off"}
     with server:
-        s3 = connect(server)
         json_request(server, "POST", "kms/v1/key/create", "key-id=other")
+        yield server, connect(server)
+        server.stop()
+        run_census(server)
+
+
+def assert_readable_only_in_mode(s3, at, mode, shape):
+    """Asserts that an object has the data of `shape`, and returns the response to a GET."""
+    own, data, label = customer_key(mode), shape.data, at["Key"]
+    got = s3.get_object(**at, **own, ChecksumMode="ENABLED")
+    assert got["Body"].read() == data, label
+    # This range crosses chunks and, if there are any, parts.
+    assert s3.get_object(**at, **own, Range="bytes=-300000")["Body"].read() == data[-300_000:], label
+    assert s3.get_object(**at, **own, Range="bytes=65000-140000")["Body"].read() == data[65_000:140_001], label
+    assert got.get("ServerSideEncryption") == MODES[mode][0].get("ServerSideEncryption"), label
+    assert got.get("SSEKMSKeyId", "").endswith("other") == (mode == "other kms"), label
+    if own:
+        assert_error("InvalidRequest", s3.get_object, **at)
+        assert_error("AccessDenied", s3.get_object, **at, **sse_c_params(OTHER if mode == "c" else KEY))
+    return got
+
+
+@pytest.mark.slow
+@EACH_SHAPE
+@pytest.mark.parametrize("is_in_place", [True, False])
+def test_copy_between_all_encryption_modes(is_in_place, shape):
+    with server_for_all_modes() as (server, s3):
         origin = server.bucket(s3)
         bucket = origin if is_in_place else server.bucket(s3)
         for source, target in itertools.product(MODES, repeat=2):
-            key, own = f"{source} to {target}", customer_key(target)
+            key = f"{source} to {target}"
             at = {"Bucket": bucket, "Key": key}
-            original = s3.put_object(Bucket=origin, Key=key, Body=DATA, ChecksumAlgorithm="CRC32", **MODES[source][0])
+            original = shape.put(s3, origin, key, **MODES[source][0])
             copied = {"CopySource": {"Bucket": origin, "Key": key}, **customer_key(source, "CopySource")}
             path, response = copy_path(server, s3, **at, **copied, **REPLACE, **MODES[target][0])
             assert path == expected_path(source, target, is_in_place), key
             if not is_in_place:
                 s3.delete_object(Bucket=origin, Key=key)
 
-            got, result = s3.get_object(**at, **own, ChecksumMode="ENABLED"), response["CopyObjectResult"]
-            assert got["Body"].read() == DATA, key
-            assert read(s3, bucket, key, **own, Range="bytes=65000-140000") == DATA[65_000:140_001], key
+            got, result = assert_readable_only_in_mode(s3, at, target, shape), response["CopyObjectResult"]
             assert (got["Metadata"], got["ETag"]) == ({"new": "1"}, result["ETag"]), key
-            assert got["ChecksumCRC32"] == result["ChecksumCRC32"] == crc32(DATA), key
-            assert got.get("ServerSideEncryption") == MODES[target][0].get("ServerSideEncryption"), key
-            assert got.get("SSEKMSKeyId", "").endswith("other") == (target == "other kms"), key
+            assert got["ChecksumCRC32"] == result["ChecksumCRC32"] == original["ChecksumCRC32"], key
             if target in ("plain", "s3"):
-                assert got["ETag"] == md5_etag(DATA), key
+                assert got["ETag"] == shape.etag, key
+            elif path == "in_place" and shape is MULTIPART:
+                assert got["ETag"] == original["ETag"], key
             else:
-                assert got["ETag"] not in (md5_etag(DATA), original["ETag"]), key
-            if own:
-                assert_error("InvalidRequest", s3.get_object, **at)
-                wrong = OTHER if target == "c" else KEY
-                assert_error("AccessDenied", s3.get_object, **at, **sse_c_params(wrong))
-        server.stop()
-        run_census(server)
+                assert got["ETag"] not in (shape.etag, original["ETag"]), key
 
 
-def test_copy_needs_the_key_of_its_source():
+@pytest.mark.slow
+def test_part_copy_between_all_encryption_modes():
+    with server_for_all_modes() as (server, s3):
+        origin, bucket = server.bucket(s3), server.bucket(s3)
+        first, last = MULTIPART.parts[1], MULTIPART.parts[3]
+        for source in MODES:
+            MULTIPART.put(s3, origin, "parts", **MODES[source][0])
+            SINGLE.put(s3, origin, "single", **MODES[source][0])
+            last_parts = [("parts", f"bytes={len(first)}-{len(first + last) - 1}", last), ("single", "", DATA)]
+            for target, (name, span, data) in itertools.product(MODES, last_parts):
+                key, own = f"{source} {name} to {target}", customer_key(target)
+                upload = create_upload(s3, bucket, key, **MODES[target][0])
+                at, parts = {"Bucket": bucket, "Key": key}, []
+                for number, part_source, part_span in ((2, "parts", f"bytes=0-{len(first) - 1}"), (3, name, span)):
+                    copied = {"CopySource": f"{origin}/{part_source}", **customer_key(source, "CopySource")}
+                    copied |= {"CopySourceRange": part_span} if part_span else {}
+                    path, response = copy_path(server, s3, **at, UploadId=upload, PartNumber=number, **copied, **own)
+                    assert path == expected_path(source, target, False), key
+                    parts.append({"PartNumber": number, "ETag": response["CopyPartResult"]["ETag"]})
+                complete_upload(s3, bucket, key, upload, parts, **own)
+                shape = Shape({2: first, 3: data})
+                got = assert_readable_only_in_mode(s3, at, target, shape)
+                assert (got["ETag"] == shape.etag) == (target in ("plain", "s3")), key
+                assert "ChecksumCRC64NVME" in got, key
+                s3.delete_object(**at)
+
+
+@EACH_SHAPE
+def test_copy_needs_the_key_of_its_source(shape):
     server = new_tls_server()
     with server:
         s3 = connect(server)
         bucket = server.bucket(s3)
-        s3.put_object(Bucket=bucket, Key="k", Body=DATA, **sse_c_params(KEY))
+        shape.put(s3, bucket, "k", **sse_c_params(KEY))
         for key in ("k", "copy"):
             at = {"Bucket": bucket, "Key": key, "CopySource": f"{bucket}/k", **sse_c_params(OTHER)}
-            assert_error("InvalidRequest", s3.copy_object, **at)
-            assert_error("AccessDenied", s3.copy_object, **at, **sse_c_params(OTHER, "CopySource"))
-        assert read(s3, bucket, "k", **sse_c_params(KEY)) == DATA
+            part = {"UploadId": create_upload(s3, bucket, key, **sse_c_params(OTHER)), "PartNumber": 1}
+            for send, params in ((s3.copy_object, at), (s3.upload_part_copy, at | part)):
+                assert_error("InvalidRequest", send, **params)
+                assert_error("AccessDenied", send, **params, **sse_c_params(OTHER, "CopySource"))
+        assert read(s3, bucket, "k", **sse_c_params(KEY)) == shape.data
 
 
-def test_copy_onto_itself_is_a_new_write_with_the_same_files():
+@EACH_SHAPE
+def test_copy_onto_itself_is_a_new_write_with_the_same_files(shape):
     with Receiver("Main") as receiver, Server(variables={**PUBLIC_METRICS, **receiver.variables()}) as server:
         s3, bucket = server.client(), server.bucket()
         at = {"Bucket": bucket, "Key": "k"}
-        etag = s3.put_object(**at, Body=DATA, Metadata={"old": "1"}, Tagging="a=1")["ETag"]
+        etag = shape.put(s3, bucket, "k", Metadata={"old": "1"}, Tagging="a=1")["ETag"]
         put_event_rules(s3, bucket, event_rule(receiver.arn, ["s3:ObjectCreated:*"]))
 
         def state():
@@ -146,14 +196,14 @@ def test_copy_onto_itself_is_a_new_write_with_the_same_files():
         server.kill()
         server.start()
         got = s3.get_object(**at)
-        assert (got["Body"].read(), got["ETag"], got["Metadata"]) == (DATA, etag, {"new": "1"})
+        assert (got["Body"].read(), got["ETag"], got["Metadata"]) == (shape.data, etag, {"new": "1"})
         assert (get_tags(s3, bucket, "k"), shard_files(*server.drives)) == ({"b": "2"}, files)
         s3.delete_object(**at)
         wait_until("the files are removed", lambda: not shard_files(*server.drives))
 
 
-def test_copy_streams_if_it_needs_the_plaintext_or_another_code(node):
-    s3, bucket, parts = node.client(), node.bucket(), {1: body(1, PART), 2: DATA}
+def test_copy_streams_only_if_it_is_small_or_needs_another_code(node):
+    s3, bucket = node.client(), node.bucket()
     for key, (data, params) in itertools.product(
         ("k", "copy"),
         [
@@ -164,28 +214,40 @@ def test_copy_streams_if_it_needs_the_plaintext_or_another_code(node):
         ],
     ):
         s3.put_object(Bucket=bucket, Key="k", Body=data, ChecksumAlgorithm="CRC32")
-        assert copy(node, bucket, "k", key, s3, **REPLACE, **params) == "streamed"
+        has_sha1 = "ChecksumAlgorithm" in params
+        expected = expected_path("s3", "s3", key == "k") if has_sha1 else "streamed"
+        assert copy(node, bucket, "k", key, s3, **REPLACE, **params) == expected
         got = s3.get_object(Bucket=bucket, Key=key, ChecksumMode="ENABLED")
         assert (got["Body"].read(), got["ETag"]) == (data, md5_etag(data))
-        assert ("ChecksumSHA1" in got) == ("ChecksumAlgorithm" in params)
-    assert copy(node, bucket, "copy", "same checksum", s3, ChecksumAlgorithm="SHA1") == "on_drives"
+        assert ("ChecksumSHA1" in got) == has_sha1
 
-    upload = create_upload(s3, bucket, "k")
-    complete_upload(s3, bucket, "k", upload, upload_parts(s3, bucket, "k", upload, parts))
-    at = {"Bucket": bucket, "Key": "parts", "UploadId": create_upload(s3, bucket, "parts")}
-    for number, first, end in ((1, 0, PART), (2, PART, PART + len(DATA)), (3, 1, PART + 1)):
+
+def test_part_copy_streams_unless_its_range_is_one_part_of_the_source(node):
+    s3, bucket, data = node.client(), node.bucket(), MULTIPART.data
+    MULTIPART.put(s3, bucket, "k", "SHA256")
+    for algorithm, (first, end, expected) in itertools.product(
+        ("SHA256", "SHA1"),
+        [
+            (0, PART + 1, "on_drives"),
+            (PART + 1, len(data), "on_drives"),
+            (0, PART, "streamed"),
+            (1, PART + 2, "streamed"),
+            (0, len(data), "streamed"),
+        ],
+    ):
+        at = {"Bucket": bucket, "Key": "c", "UploadId": create_upload(s3, bucket, "c", ChecksumAlgorithm=algorithm)}
         source = {"CopySource": f"{bucket}/k", "CopySourceRange": f"bytes={first}-{end - 1}"}
-        copied = s3.upload_part_copy(**at, PartNumber=number, **source)["CopyPartResult"]
-        assert copied["ETag"] == md5_etag((parts[1] + DATA)[first:end])
-    for key in ("copy", "k"):
-        assert copy(node, bucket, "k", key, s3, **REPLACE) == "streamed"
-        got = s3.get_object(Bucket=bucket, Key=key)
-        assert (got["Body"].read(), got["ETag"]) == (parts[1] + DATA, md5_etag(parts[1] + DATA))
+        path, response = copy_path(node, s3, **at, PartNumber=7, **source)
+        result, checksum = response["CopyPartResult"], hashlib.new(algorithm, data[first:end]).digest()
+        assert (path, result["ETag"]) == (expected, md5_etag(data[first:end]))
+        assert base64.b64decode(result[f"Checksum{algorithm}"]) == checksum
+        s3.abort_multipart_upload(**at)
 
 
-def test_each_version_has_files_of_its_own(node):
+@EACH_SHAPE
+def test_each_version_has_files_of_its_own(node, shape):
     s3, bucket = node.client(), node.bucket()
-    s3.put_object(Bucket=bucket, Key="k", Body=DATA)
+    shape.put(s3, bucket, "k")
     set_versioning(s3, bucket, "Enabled")
     assert copy(node, bucket, "k", "k", s3, **REPLACE) == "on_drives"
     second = s3.head_object(Bucket=bucket, Key="k")["VersionId"]
@@ -195,16 +257,17 @@ def test_each_version_has_files_of_its_own(node):
     assert [(entry["VersionId"], entry["IsLatest"]) for entry in listed] == [("null", True), (second, False)]
     assert copy(node, bucket, f"k?versionId={second}", "k", s3) == "on_drives"
     s3.delete_object(Bucket=bucket, Key="k", VersionId=second)
-    wait_until("one version has files", lambda: len(shard_files(*node.drives)) == len(node.drives))
-    assert read(s3, bucket, "k") == DATA
+    wait_until("one version has files", lambda: len(shard_files(*node.drives)) == 4 * len(shape.parts))
+    assert read(s3, bucket, "k") == shape.data
 
 
 @pytest.mark.slow
-def test_copies_follow_rotations_and_rewraps_independently():
+@EACH_SHAPE
+def test_copies_follow_rotations_and_rewraps_independently(shape):
     with Server(variables={**PUBLIC_METRICS, **static_keys(1)}) as server:
         s3, bucket = server.client(), server.bucket()
         for key in ("source", "edited"):
-            s3.put_object(Bucket=bucket, Key=key, Body=DATA)
+            shape.put(s3, bucket, key)
         assert copy(server, bucket, "source", "early", s3) == "on_drives"
         restart(server, {**PUBLIC_METRICS, **static_keys(2, 1)})
         assert copy(server, bucket, "source", "late", s3) == "on_drives"
@@ -213,7 +276,7 @@ def test_copies_follow_rotations_and_rewraps_independently():
         server.stop()
         server.variables = static_keys(2)
         start_without_master_key(server, "SARSEN_KMS_SECRET_KEY has only static/mine#")
-        assert [read(s3, bucket, key) for key in ("late", "edited")] == [DATA, DATA]
+        assert [read(s3, bucket, key) for key in ("late", "edited")] == [shape.data] * 2
         for key in ("source", "new"):
             at = {"Bucket": bucket, "Key": key, "CopySource": f"{bucket}/source"}
             assert_error("KMS.InvalidCiphertextException", s3.copy_object, **at, **REPLACE)
@@ -225,77 +288,95 @@ def test_copies_follow_rotations_and_rewraps_independently():
         assert copy(server, bucket, "late", "late", s3, **REPLACE) == "in_place"
         server.stop()
         decrypted = {key: data for key, (data, _) in decrypt_objects(server, body(3, 32)).items()}
-        assert decrypted == dict.fromkeys(("source", "edited", "early", "late", "rewrapped"), DATA)
+        assert decrypted == dict.fromkeys(("source", "edited", "early", "late", "rewrapped"), shape.data)
 
 
-def test_copy_of_an_object_that_a_job_has_moved_to_another_key_has_the_right_etag(node):
+@EACH_SHAPE
+def test_copy_of_an_object_that_a_job_has_moved_to_another_key_has_the_right_etag(node, shape):
     s3, bucket = node.client(), node.bucket()
     json_request(node, "POST", "kms/v1/key/create", "key-id=other")
-    s3.put_object(Bucket=bucket, Key="k", Body=DATA)
+    shape.put(s3, bucket, "k")
     assert run_batch(node, bucket, "other") == 1
     for key, path in (("copy", "streamed"), ("k", "in_place")):
         assert copy(node, bucket, "k", key, s3, ServerSideEncryption="AES256") == path
         got = s3.get_object(Bucket=bucket, Key=key)
-        assert (got["Body"].read(), got["ETag"]) == (DATA, md5_etag(DATA))
+        assert (got["Body"].read(), got["ETag"]) == (shape.data, shape.etag)
 
 
+@EACH_SHAPE
 @pytest.mark.parametrize("damage", ["flip", "remove"])
-def test_damaged_shards_are_never_copied(node, damage):
-    s3, bucket = node.client(), node.bucket()
+def test_damaged_shards_are_never_copied(node, damage, shape):
+    s3, bucket, object_files = node.client(), node.bucket(), 4 * len(shape.parts)
 
-    def put_damaged(key, drives):
+    def put_damaged(key, drives, sizes=range(MIB)):
+        """Damages the files with these sizes, which by default are those of the last part."""
         wait_committed(node)
         before = shard_files(*drives)
-        s3.put_object(Bucket=bucket, Key=key, Body=DATA)
+        shape.put(s3, bucket, key)
         wait_committed(node)
-        files = shard_files(*drives).keys() - before
-        assert len(files) == len(drives)
+        files = [path for path, size in shard_files(*drives).items() if path not in before and size in sizes]
+        assert len(files) >= len(drives)
         for path in files:
             if damage == "flip":
                 path.write_bytes(flip_bit(path.read_bytes(), 50_000))
             else:
                 path.unlink()
 
+    def wait_for_files_of(objects):
+        wait_until("other files are removed", lambda: len(shard_files(*node.drives)) == objects * object_files)
+
     for number, drive in enumerate(node.drives):
         put_damaged(f"source{number}", [drive])
         assert copy(node, bucket, f"source{number}", f"copy{number}", s3) == "streamed"
         s3.delete_object(Bucket=bucket, Key=f"source{number}")
-        assert read(s3, bucket, f"copy{number}") == DATA
-        wait_until("the source is removed", lambda: len(shard_files(*node.drives)) == 4 * (number + 1))
+        got = s3.get_object(Bucket=bucket, Key=f"copy{number}")
+        assert (got["Body"].read(), got["ETag"]) == (shape.data, shape.etag)
+        wait_for_files_of(number + 1)
 
-    put_damaged("edited", node.drives[:2])
+    put_damaged("edited", node.drives[:2], range(PART))
     assert copy(node, bucket, "edited", "edited", s3, **REPLACE) == ("in_place" if damage == "flip" else "streamed")
-    assert read(s3, bucket, "edited") == DATA
+    assert read(s3, bucket, "edited") == shape.data
     s3.delete_object(Bucket=bucket, Key="edited")
-    wait_until("the object is removed", lambda: len(shard_files(*node.drives)) == 16)
+    wait_for_files_of(4)
 
-    put_damaged("lost", node.drives[:3])
-    for key in ("none", "lost") if damage == "remove" else ("none",):
-        assert_error("InternalError", s3.copy_object, Bucket=bucket, Key=key, CopySource=f"{bucket}/lost", **REPLACE)
-    assert_error("NoSuchKey", s3.get_object, Bucket=bucket, Key="none")
-    s3.delete_object(Bucket=bucket, Key="lost")
-    wait_until("the lost object is removed", lambda: len(shard_files(*node.drives)) == 16)
+    for sizes, keys in ((range(MIB), ["none"]), (range(PART), ["lost"] * (damage == "remove"))):
+        put_damaged("lost", node.drives[:3], sizes)
+        for key in keys:
+            at = {"Bucket": bucket, "Key": key, "CopySource": f"{bucket}/lost"}
+            assert_error("InternalError", s3.copy_object, **at, **REPLACE)
+        assert_error("NoSuchKey", s3.get_object, Bucket=bucket, Key="none")
+        s3.delete_object(Bucket=bucket, Key="lost")
+        wait_for_files_of(4)
+    wait_until("no upload is left", lambda: "Uploads" not in s3.list_multipart_uploads(Bucket=bucket))
     node.stop()
     run_census(node)
 
 
-def test_copy_streams_while_a_drive_is_offline(node):
+@EACH_SHAPE
+def test_copy_streams_while_a_drive_is_offline(node, shape):
     s3, bucket = node.client(), node.bucket()
-    s3.put_object(Bucket=bucket, Key="k", Body=DATA)
+    shape.put(s3, bucket, "k")
     wait_committed(node)
     node.stop()
     node.drives[0].rename(node.home / "offline")
     node.start()
     assert copy(node, bucket, "k", "copy", s3) == "streamed"
     s3.copy_object(Bucket=bucket, Key="k", CopySource=f"{bucket}/k", **REPLACE)
-    assert [read(s3, bucket, key) for key in ("k", "copy")] == [DATA, DATA]
+    for key in ("k", "copy"):
+        got = s3.get_object(Bucket=bucket, Key=key)
+        assert (got["Body"].read(), got["ETag"]) == (shape.data, shape.etag)
 
 
 @pytest.mark.also_on_cluster
-def test_copy_during_overwrites_has_the_data_of_one_write(server):
+@EACH_SHAPE
+def test_copy_during_overwrites_has_the_data_of_one_write(server, shape):
     s3, bucket, done = server.client(), server.bucket(), threading.Event()
-    bodies = {md5_etag(data): data for data in (body(number, 200 * KIB) for number in range(20))}
-    s3.put_object(Bucket=bucket, Key="k", Body=bodies[min(bodies)])
+    writes = [
+        Shape({number: body(f"{seed} {number}", len(data)) for number, data in shape.parts.items()})
+        for seed in range(20 // len(shape.parts))
+    ]
+    bodies = {write.etag: write.data for write in writes}
+    writes[-1].put(s3, bucket, "k")
 
     def copy_repeatedly(key):
         while not done.is_set():
@@ -307,8 +388,8 @@ def test_copy_during_overwrites_has_the_data_of_one_write(server):
     with ThreadPoolExecutor() as pool:
         copiers = [pool.submit(copy_repeatedly, key) for key in ("k", "k", "copy")]
         try:
-            for data in bodies.values():
-                s3.put_object(Bucket=bucket, Key="k", Body=data)
+            for write in writes:
+                write.put(s3, bucket, "k")
         finally:
             done.set()
         for copier in copiers:
@@ -318,13 +399,14 @@ def test_copy_during_overwrites_has_the_data_of_one_write(server):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("nodes", "drives"), [(4, 4), (3, 7)])
-def test_cluster_copies_on_the_drives_and_survives_a_node(nodes, drives):
-    data = body("cluster", 6 * MIB + 1)
+@pytest.mark.parametrize("shape", [Shape({0: body("cluster", 6 * MIB + 1)}), MULTIPART], ids=["single", "multipart"])
+def test_cluster_copies_on_the_drives_and_survives_a_node(nodes, drives, shape):
+    data = shape.data
     with Lab(nodes, drives) as lab:
         first, *others = lab.start().nodes
         lab.wait_healed()
         bucket = first.bucket()
-        first.s3.put_object(Bucket=bucket, Key="source", Body=data)
+        shape.put(first.s3, bucket, "source")
 
         def traffic():
             pages = (MetricsPage(node, "v2/metrics/node") for node in lab.nodes)

@@ -3,59 +3,99 @@
 import contextlib
 import http.client
 import json
+import os
+import select
 import signal
 import time
 
 import pytest
 
-from harness import MIB, Server, body, sign, wait_until
+from harness import MIB, Server, body, map_files, sign, wait_until
 from harness.events import Receiver, event_rule, put_event_rules, summarize
 from harness.healing import PUBLIC_METRICS
+from harness.key_rotation import json_request
 from harness.metrics import MetricsPage
+from harness.multipart import complete_upload, create_upload
 
 # After this time, the server sends status 200.
 KEEP_ALIVE_SECONDS = 20
+SIZE = 200 * MIB
+ATTEMPTS = 5
 
 
-def begin_copy(server, bucket, key, **headers):
+def begin_copy(server, bucket, key, source="source", **headers):
     connection = http.client.HTTPConnection(server.host, server.port, timeout=120)
-    # Computing a checksum keeps the copy running until the server is paused.
-    headers = {"x-amz-copy-source": f"{bucket}/source", "x-amz-checksum-algorithm": "SHA256", **headers}
+    # Another master key makes the copy encrypt all data again.
+    encryption = {"x-amz-server-side-encryption": "aws:kms", "x-amz-server-side-encryption-aws-kms-key-id": "other"}
+    headers = {"x-amz-copy-source": f"{bucket}/{source}", **encryption, **headers}
     path = f"/{bucket}/{key}"
     connection.request("PUT", path, b"", sign("PUT", server.address, path, "", headers, b""))
     return connection
 
 
-def test_long_copy_returns_its_version_and_is_recorded_by_its_outcome(tmp_path):
-    audit = tmp_path / "audit.log"
-    with contextlib.ExitStack() as stack:
-        receiver = stack.enter_context(Receiver("Main"))
-        variables = {**PUBLIC_METRICS, **receiver.variables(), "SARSEN_AUDIT_FILE": str(audit)}
-        server = stack.enter_context(Server(drives=1, variables=variables))
-        s3, bucket, data = server.client(), server.bucket(), body("source", 200 * MIB)
-        s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
-        source = s3.put_object(Bucket=bucket, Key="source", Body=data)["VersionId"]
-        put_event_rules(s3, bucket, event_rule(receiver.arn, ["s3:ObjectCreated:Copy"]))
+def pause_during_copies(stack, server, bucket):
+    """Starts copies, writes to their keys and pauses the server. Returns the connections and the version
+    that precedes `copied`, or None unless each copy has at least half of its data left to write.
+    """
+    s3, staging = server.client(), server.drives[0] / "tmp"
+    copies = {
+        "copied": begin_copy(server, bucket, "copied"),
+        "in-parts": begin_copy(server, bucket, "in-parts", "parts"),
+        "refused": begin_copy(server, bucket, "refused", **{"if-none-match": "*"}),
+        "abandoned": begin_copy(server, bucket, "abandoned"),
+    }
+    sockets = [stack.enter_context(contextlib.closing(connection)).sock for connection in copies.values()]
 
-        copies = {
-            "copied": begin_copy(server, bucket, "copied"),
-            "refused": begin_copy(server, bucket, "refused", **{"if-none-match": "*"}),
-            "abandoned": begin_copy(server, bucket, "abandoned"),
-        }
-        for connection in copies.values():
-            stack.callback(connection.close)
-        staging = server.drives[0] / "tmp"
-        wait_until("the copies are staging", lambda: sum(path.is_file() for path in staging.rglob("*")) >= 3)
-        earlier = s3.put_object(Bucket=bucket, Key="copied", Body=b"earlier")["VersionId"]
-        s3.put_object(Bucket=bucket, Key="refused", Body=b"kept")
-        server.process.send_signal(signal.SIGSTOP)
+    def staged_sizes():
+        return [size for _, size in map_files(staging, os.path.getsize)]
+
+    wait_until(
+        "the copies are staging", lambda: len(staged_sizes()) == len(copies) or select.select(sockets, [], [], 0)[0]
+    )
+    earlier = s3.put_object(Bucket=bucket, Key="copied", Body=b"earlier")["VersionId"]
+    s3.put_object(Bucket=bucket, Key="refused", Body=b"kept")
+    server.process.send_signal(signal.SIGSTOP)
+    stack.callback(server.process.send_signal, signal.SIGCONT)
+    os.waitid(os.P_PID, server.process.pid, os.WSTOPPED)
+    is_early = sum(size < SIZE // 2 for size in staged_sizes()) == len(copies)
+    return (copies, earlier) if is_early else None
+
+
+def test_long_copy_returns_its_version_and_is_recorded_by_its_outcome(tmp_path):
+    data = body("source", SIZE)
+    with contextlib.ExitStack() as stack:
+        # Nothing can hold a copy back while other requests run, so the setup is repeated if it was too slow.
+        for attempt in range(ATTEMPTS):
+            stack.close()
+            audit = tmp_path / f"audit{attempt}.log"
+            receiver = stack.enter_context(Receiver("Main"))
+            variables = {**PUBLIC_METRICS, **receiver.variables(), "SARSEN_AUDIT_FILE": str(audit)}
+            server = stack.enter_context(Server(drives=1, variables=variables))
+            s3, bucket = server.client(), server.bucket()
+            json_request(server, "POST", "kms/v1/key/create", "key-id=other")
+            s3.put_bucket_versioning(Bucket=bucket, VersioningConfiguration={"Status": "Enabled"})
+            source = s3.put_object(Bucket=bucket, Key="source", Body=data)["VersionId"]
+            upload = create_upload(s3, bucket, "parts")
+            at = {"Bucket": bucket, "Key": "parts", "UploadId": upload, "PartNumber": 1}
+            etag = s3.upload_part_copy(**at, CopySource=f"{bucket}/source")["CopyPartResult"]["ETag"]
+            complete_upload(s3, bucket, "parts", upload, [{"PartNumber": 1, "ETag": etag}])
+            put_event_rules(s3, bucket, event_rule(receiver.arn, ["s3:ObjectCreated:Copy"], prefix="copied"))
+            if paused := pause_during_copies(stack, server, bucket):
+                break
+        else:
+            pytest.fail("the copies were always faster than two small writes")
+        copies, earlier = paused
         time.sleep(KEEP_ALIVE_SECONDS + 1)
         server.process.send_signal(signal.SIGCONT)
 
-        responses = {key: connection.getresponse() for key, connection in copies.items()}
+        responses = {"abandoned": copies["abandoned"].getresponse()}
         responses["abandoned"].close()
-        copies["abandoned"].close()
+        copies.pop("abandoned").close()
+        responses |= {key: connection.getresponse() for key, connection in copies.items()}
         assert {response.getheader("Transfer-Encoding") for response in responses.values()} == {"chunked"}
+        assert b"<ETag>" in responses["in-parts"].read()
+        announced = responses["in-parts"].getheader("x-amz-version-id")
+        assert s3.head_object(Bucket=bucket, Key="in-parts")["VersionId"] == announced
         with pytest.raises((http.client.IncompleteRead, ConnectionError)):
             responses["refused"].read()
         assert b"<ETag>" in responses["copied"].read()
@@ -79,8 +119,9 @@ def test_long_copy_returns_its_version_and_is_recorded_by_its_outcome(tmp_path):
             copied = [record for record in records if record["api"]["name"] == "CopyObject"]
             return {record["api"]["object"]: (record["api"]["statusCode"], record.get("error")) for record in copied}
 
-        wait_until("the copies are audited", lambda: len(outcomes()) == 3)
-        assert outcomes() == {"copied": (200, None), "refused": (412, "PreconditionFailed"), "abandoned": (499, None)}
+        wait_until("the copies are audited", lambda: len(outcomes()) == 4)
+        succeeded = dict.fromkeys(["copied", "in-parts"], (200, None))
+        assert outcomes() == succeeded | {"refused": (412, "PreconditionFailed"), "abandoned": (499, None)}
         page = MetricsPage(server, "v2/metrics/cluster")
         errors = [page.total(f"minio_s3_requests_{kind}_errors_total", api="copyobject") for kind in ("4xx", "5xx")]
         assert errors == [1, 0]
