@@ -1,11 +1,14 @@
 //! Decides whose job a drive runs next. This module has no threads and no clock.
 //!
-//! Each moment is charged in equal parts to the jobs that are running. An owner that is charged
-//! more than its share accumulates *debt*, and a free thread serves the owner with the least.
+//! Each moment is divided among the jobs that are running, by the mean *cost* of their owners' jobs:
+//! the time from the previous completion on the drive to their own. That is the service time on a
+//! disk that serves one request at a time, and the same for all on one that serves them in parallel.
+//! An owner that is charged more than its share accumulates *debt*, and a free thread serves the
+//! owner with the least.
 //!
-//! That is not enough on a disk that serves one request at a time, where a job also waits for all
-//! that are already running. While a user's jobs are slow, owners with more debt therefore get
-//! fewer threads, and background work in debt gets none.
+//! That is not enough on a hard disk, where a job also waits for all that are already running. While
+//! a user's jobs are slow, owners with more debt therefore get fewer threads, and background work
+//! in debt gets none.
 
 use std::collections::VecDeque;
 use std::time::{Duration, Instant};
@@ -21,7 +24,7 @@ pub const BACKGROUND_WAIT_MAX: Duration = Duration::from_secs(1);
 const DEBT_MAX: f64 = 0.25;
 /// The mean duration from which a user's jobs are slow. An SSD reaches it only when saturated.
 const SLOW_JOB: Duration = Duration::from_millis(5);
-/// The weight of the latest job in that mean is one in this many.
+/// The weight of the latest job in a mean is one in this many.
 const MEAN_JOBS: u32 = 8;
 /// How long a user with slow jobs counts as active after the last one.
 const ACTIVE_TTL: Duration = Duration::from_millis(250);
@@ -71,6 +74,8 @@ struct Owner<J> {
     /// The number of the job that it last started.
     last_turn: u64,
     mean_duration: Duration,
+    /// `None` until a job has ended.
+    mean_cost: Option<Duration>,
     last_end: Instant,
 }
 
@@ -84,8 +89,15 @@ impl<J> Owner<J> {
             running: 0,
             last_turn: 0,
             mean_duration: Duration::ZERO,
+            mean_cost: None,
             last_end: now,
         }
+    }
+
+    /// Returns the weight by which its running jobs are charged.
+    fn weight(&self) -> f64 {
+        let cost = self.mean_cost.unwrap_or_default();
+        cost.max(Duration::from_nanos(1)).as_secs_f64() * f64::from(self.running)
     }
 
     fn has_jobs(&self) -> bool {
@@ -112,6 +124,7 @@ pub(super) struct FairQueue<J> {
     waiting: [usize; 2],
     turns: u64,
     charged_until: Instant,
+    last_end: Instant,
     /// Of users, and of background work.
     times: [IoTime; 2],
 }
@@ -123,6 +136,7 @@ impl<J> FairQueue<J> {
             waiting: [0; 2],
             turns: 0,
             charged_until: now,
+            last_end: now,
             times: Default::default(),
         }
     }
@@ -187,9 +201,12 @@ impl<J> FairQueue<J> {
         if let Some(lane) = running.lane {
             owner.threads[lane as usize] -= 1;
         }
+        let update = |mean: Duration, latest| (mean * (MEAN_JOBS - 1) + latest) / MEAN_JOBS;
         let duration = (now - running.started).min(ACTIVE_TTL);
-        owner.mean_duration = (owner.mean_duration * (MEAN_JOBS - 1) + duration) / MEAN_JOBS;
-        owner.last_end = now;
+        let cost = duration.min(now - self.last_end);
+        owner.mean_duration = update(owner.mean_duration, duration);
+        owner.mean_cost = Some(owner.mean_cost.map_or(cost, |mean| update(mean, cost)));
+        (owner.last_end, self.last_end) = (now, now);
     }
 
     fn start(&mut self, owner: usize, lane: Option<Lane>, started: Instant) -> Running {
@@ -246,15 +263,17 @@ impl<J> FairQueue<J> {
     /// Charges the time since the last call, and credits each owner with its share of it.
     fn charge(&mut self, now: Instant) {
         let elapsed = now - std::mem::replace(&mut self.charged_until, now);
-        let running: u32 = self.owners.iter().map(|owner| owner.running).sum();
-        let per_job = elapsed / running.max(1);
+        let weights: f64 = self.owners.iter().map(Owner::weight).sum();
         let users = self.owners[BACKGROUND + 1..].iter();
         let users = users.filter(|user| user.is_active(now)).count();
         let has_background = self.owners[BACKGROUND].has_jobs();
         let is_contended = users + usize::from(has_background) > 1;
         let user_share = (1.0 - BACKGROUND_SHARE * f64::from(has_background)) / users.max(1) as f64;
         for (index, owner) in self.owners.iter_mut().enumerate() {
-            let used = per_job * owner.running;
+            let used = match owner.running {
+                0 => Duration::ZERO,
+                _ => elapsed.mul_f64(owner.weight() / weights),
+            };
             self.times[usize::from(index == BACKGROUND)].busy += used;
             // Background work keeps its debt between two of its jobs.
             let (share, keeps_debt) = match index {

@@ -142,8 +142,11 @@ fn background_yields_to_a_sequential_client_in_any_lane() {
     for lane in [READ, STAGE, LOG] {
         let loads = [load(BACKGROUND, READ, 4, 40), load(user(0), lane, 1, 16)];
         let outcomes = simulate(MS, &loads);
-        assert!(outcomes[0].percent >= 20, "{lane:?}: {outcomes:?}");
-        assert!(outcomes[1].percent >= 60, "{lane:?}: {outcomes:?}");
+        assert!(
+            (15..=25).contains(&outcomes[0].percent),
+            "{lane:?}: {outcomes:?}"
+        );
+        assert!(outcomes[1].percent >= 70, "{lane:?}: {outcomes:?}");
     }
 }
 
