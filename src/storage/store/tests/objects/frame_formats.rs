@@ -107,11 +107,11 @@ async fn copy_on_the_drives_keeps_the_format() {
 #[tokio::test(start_paused = true)]
 async fn reencoding_writes_the_format_of_the_current_level() {
     for size in SIZES {
-        let (fixture, bytes) = (Fixture::new(2, 2), content(size, 1));
+        let (fixture, bytes) = (Fixture::new(3, 1), content(size, 1));
         put(&fixture.store(1), "k", &bytes).await;
         quiesce().await;
         let store = fixture.store_with(2, finalized_services());
-        assert_eq!(change(&store, VersionId::Null, 1).await, Ok(()));
+        assert_eq!(change(&store, VersionId::Null, 2).await, Ok(()));
         assert_eq!(formats(&store, "k").await, [FrameFormat::Crc64]);
         assert_eq!(get(&store, "k").await, Ok(bytes));
     }
