@@ -151,11 +151,13 @@ async fn open_uploads_move_with_their_key_and_complete_afterwards() {
 #[tokio::test(start_paused = true)]
 async fn open_upload_keeps_its_key_until_the_update_is_finalized() {
     let widths = TwoWidths::new();
-    let mut open = OpenUpload::start(&widths.store(1, Stage::Old), 1).await;
-    let store = widths
-        .config(Stage::Relocating)
-        .start(StoreServices::fixture());
-    grant(&store, 2);
+    let start_at_level_9 = |epoch, stage| {
+        let store = widths.config(stage).start(StoreServices::fixture());
+        grant(&store, epoch);
+        store
+    };
+    let mut open = OpenUpload::start(&start_at_level_9(1, Stage::Old), 1).await;
+    let store = start_at_level_9(2, Stage::Relocating);
     put(&store, "k", &content(200 << 10, 3)).await;
     let stats = run_pass(store.relocator()).await;
     assert_eq!((stats.finished_slots.len(), stats.open_uploads), (1023, 1));
