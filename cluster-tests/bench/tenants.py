@@ -34,7 +34,7 @@ class Endpoint:
     client, bucket, address, endpoint = Server.client, Server.bucket, Server.address, Server.endpoint
 
     def __init__(self, deployment):
-        self.port, self.buckets = deployment.ports[0], time.monotonic_ns()
+        self.host, self.port, self.buckets = deployment.host, deployment.ports[0], time.monotonic_ns()
 
 
 def add_arguments(parser):
