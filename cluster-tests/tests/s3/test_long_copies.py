@@ -43,6 +43,7 @@ def pause_during_copies(stack, server, bucket):
         "in-parts": begin_copy(server, bucket, "in-parts", "parts"),
         "refused": begin_copy(server, bucket, "refused", **{"if-none-match": "*"}),
         "abandoned": begin_copy(server, bucket, "abandoned"),
+        "abandoned-parts": begin_copy(server, bucket, "abandoned-parts", "parts"),
     }
     sockets = [stack.enter_context(contextlib.closing(connection)).sock for connection in copies.values()]
 
@@ -88,9 +89,11 @@ def test_long_copy_returns_its_version_and_is_recorded_by_its_outcome(tmp_path):
         time.sleep(KEEP_ALIVE_SECONDS + 1)
         server.process.send_signal(signal.SIGCONT)
 
-        responses = {"abandoned": copies["abandoned"].getresponse()}
-        responses["abandoned"].close()
-        copies.pop("abandoned").close()
+        responses, abandoned = {}, ["abandoned", "abandoned-parts"]
+        for key in abandoned:
+            responses[key] = copies[key].getresponse()
+            responses[key].close()
+            copies.pop(key).close()
         responses |= {key: connection.getresponse() for key, connection in copies.items()}
         assert {response.getheader("Transfer-Encoding") for response in responses.values()} == {"chunked"}
         assert b"<ETag>" in responses["in-parts"].read()
@@ -119,9 +122,10 @@ def test_long_copy_returns_its_version_and_is_recorded_by_its_outcome(tmp_path):
             copied = [record for record in records if record["api"]["name"] == "CopyObject"]
             return {record["api"]["object"]: (record["api"]["statusCode"], record.get("error")) for record in copied}
 
-        wait_until("the copies are audited", lambda: len(outcomes()) == 4)
-        succeeded = dict.fromkeys(["copied", "in-parts"], (200, None))
-        assert outcomes() == succeeded | {"refused": (412, "PreconditionFailed"), "abandoned": (499, None)}
+        wait_until("the copies are audited", lambda: len(outcomes()) == 5)
+        expected = dict.fromkeys(["copied", "in-parts"], (200, None)) | dict.fromkeys(abandoned, (499, None))
+        assert outcomes() == expected | {"refused": (412, "PreconditionFailed")}
+        wait_until("the abandoned upload is aborted", lambda: "Uploads" not in s3.list_multipart_uploads(Bucket=bucket))
         page = MetricsPage(server, "v2/metrics/cluster")
         errors = [page.total(f"minio_s3_requests_{kind}_errors_total", api="copyobject") for kind in ("4xx", "5xx")]
         assert errors == [1, 0]

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use crypto::Salt;
 use drive::{Fault, FormatLevel, MemoryDrive};
 use futures_util::TryStreamExt;
 use store::{
@@ -23,7 +24,7 @@ use crate::nodes::{NAMES, Nodes};
 use crate::parity::change;
 use crate::relocation::relocate_all;
 use crate::uploads::{abort, complete, create, now, part};
-use crate::width::{Stage, TwoWidths};
+use crate::width::{Stage, TwoWidths, finalized_services};
 
 /// Two stripes, of which the last is short.
 const LEN: usize = (1 << 20) + 5000;
@@ -234,11 +235,75 @@ async fn copies_can_be_encoded_again() {
         quiesce().await;
         change(&store, source.header.version, 2).await.unwrap();
         widths.apply(&store, Stage::Relocating);
+        grant(&store, 2);
         relocate_all(&store, name).await;
         widths.apply(&store, Stage::New);
-        widths.purge_old(&store, 2).await;
+        widths.purge_old(&store, 3).await;
         assert_eq!(get(&store, name).await, Ok(content(LEN, 1)));
     }
+}
+
+/// A body whose data, if any, counts as encrypted with this salt.
+struct SaltedBody(Bytes, Salt);
+
+impl Body for SaltedBody {
+    type Error = Infallible;
+
+    async fn next(&mut self) -> Result<Option<Bytes>, Infallible> {
+        self.0.next().await
+    }
+
+    fn salt(&self) -> Option<Salt> {
+        Some(self.1)
+    }
+
+    fn known_md5(&self) -> Option<[u8; 16]> {
+        Some([0; 16])
+    }
+
+    fn finish(&mut self, md5: [u8; 16]) -> Result<ObjectMetadata, Infallible> {
+        self.0.finish(md5)
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn encrypted_part_needs_its_copied_key_and_keeps_it_when_encoded_again() {
+    let store = Fixture::new(3, 1).store_with(1, finalized_services());
+    let (name, mut body) = (key("k"), SaltedBody(content(LEN, 1).into(), [1; 16]));
+    let written = store
+        .put(bucket(), &name, &put_params(LEN), &mut body)
+        .await;
+    assert!(written.is_ok());
+    quiesce().await;
+    let source = find(&store, "k").await.unwrap();
+    let upload = create(&store, "k").await.unwrap();
+    let copy_part = async |key| {
+        let copy = ExtentCopy {
+            version: &source,
+            extent: &source.metadata.extents[0],
+            key,
+        };
+        let put = PutPartParams {
+            number: 1,
+            size: LEN as u64,
+            class: source.header.class,
+            now: now(),
+        };
+        let (uploads, mut body) = (store.multipart(), SaltedBody(Bytes::new(), [2; 16]));
+        let copied = uploads.copy_part(copy, bucket(), &name, upload, &put, &mut body);
+        copied.await.map_err(|WriteError::Store(error)| error)
+    };
+    assert_eq!(copy_part(None).await.map(drop), NOT_REUSABLE);
+    let part = copy_part(Some([3; 32])).await.unwrap();
+    complete(&store, "k", upload, vec![part]).await.unwrap();
+    quiesce().await;
+    change(&store, source.header.version, 2).await.unwrap();
+    let extent = find(&store, "k").await.unwrap().metadata.extents.remove(0);
+    assert_eq!(extent.geometry.parity(), 2);
+    assert_eq!(
+        (extent.salt, extent.copied_key),
+        (Some([2; 16]), Some([3; 32]))
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -249,6 +314,7 @@ async fn copy_during_a_change_of_width_is_refused_or_survives_it() {
             let store = widths.store(1, Stage::Old);
             let source = write(&store, shape, 1).await;
             widths.apply(&store, Stage::Relocating);
+            grant(&store, 2);
             if is_relocated {
                 relocate_all(&store, name).await;
             }
@@ -258,7 +324,7 @@ async fn copy_during_a_change_of_width_is_refused_or_survives_it() {
             let source = find(&store, "k").await.unwrap();
             assert_eq!(copy(&store, &source, name).await, Ok(()));
             widths.apply(&store, Stage::New);
-            widths.purge_old(&store, 2).await;
+            widths.purge_old(&store, 3).await;
             for name in ["k", name] {
                 assert_eq!(get(&store, name).await, Ok(content(LEN, 1)));
             }
