@@ -14,7 +14,7 @@ from harness.events import Receiver, event_rule, put_event_rules, summarize
 from harness.healing import PUBLIC_METRICS
 from harness.iam import admin, new_policy, new_user, statement
 from harness.migration import Migration
-from harness.multipart import PART, create_upload
+from harness.multipart import PART, complete_upload, create_upload, upload_parts
 from harness.object_lock import assert_protected, lock_params, locked_bucket, set_default
 from harness.replication import add_rule, wait_equal
 from harness.s3 import get_tags, list_keys, versioned_bucket
@@ -78,6 +78,18 @@ def test_copy_has_one_part_if_it_needs_a_checksum_of_the_whole_data(node):
         # The SDK verifies this checksum.
         got = s3.get_object(**at, ChecksumMode="ENABLED")
         assert (got["Body"].read(), got["ETag"], got["ChecksumType"]) == (MULTIPART.data, etag, "FULL_OBJECT")
+
+
+def test_copy_of_an_object_without_a_checksum_gains_one_on_the_drives(node):
+    s3, bucket = node.client(), node.bucket()
+    upload = create_upload(s3, bucket, "none")
+    parts = upload_parts(s3, bucket, "none", upload, MULTIPART.parts, ChecksumAlgorithm="SHA1")
+    complete_upload(s3, bucket, "none", upload, [{name: it[name] for name in ("PartNumber", "ETag")} for it in parts])
+    plain = node.client(request_checksum_calculation="when_required")
+    plain.put_object(Bucket=bucket, Key="whole", Body=MULTIPART.data)
+    assert copy_path(node, s3, Bucket=bucket, Key="copy", CopySource=f"{bucket}/none")[0] == "on_drives"
+    copy, whole = (plain.head_object(Bucket=bucket, Key=key, ChecksumMode="ENABLED") for key in ("copy", "whole"))
+    assert copy["ChecksumCRC64NVME"] == whole["ChecksumCRC64NVME"]
 
 
 def test_copy_is_one_write_with_conditions_and_an_event():

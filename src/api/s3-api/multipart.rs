@@ -1,6 +1,6 @@
 //! Multipart uploads.
 
-mod complete;
+pub(crate) mod complete;
 
 use http::StatusCode;
 use http::header::ETAG;

@@ -4,14 +4,15 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use futures_util::{StreamExt, stream};
-use s3_types::{ErrorCode, S3Error};
+use s3_types::{ChecksumAlgorithm, ErrorCode, S3Error};
 use store::{CompleteParams, CopyPath, NewUpload, ObjectMetadata, Part, PutOutput, Store};
 use types::{BucketId, ObjectKey, SequenceNumber, Timestamp};
 
 use super::part::{NewPart, PartCopier};
 use super::{Copied, ObjectCopy};
 use crate::error::map_store_error;
-use crate::metadata::from_stored_kind;
+use crate::metadata::{from_stored_kind, to_stored_checksum};
+use crate::multipart::complete::default_checksum;
 use crate::multipart::start_upload;
 use crate::sse::{self, WrappingKey};
 use crate::versioning::store_versioning;
@@ -109,10 +110,12 @@ impl ObjectCopy<'_> {
         now: Timestamp,
     ) -> Result<PutOutput, S3Error> {
         let (handler, target, sse_mode) = (copier.handler, copier.target, copier.sse_mode);
-        let mut decrypted = Vec::from_iter(parts.iter().map(|part| part.extent.clone()));
-        sse::decrypt_part_digests(handler, target, sse_mode, &mut decrypted)?;
-        let md5s = Vec::from_iter(decrypted.into_iter().map(|extent| extent.md5));
-        let mut checksum = self.metadata.checksums.first().cloned();
+        let mut decrypted = parts.clone();
+        let extents = decrypted.iter_mut().map(|part| &mut part.extent);
+        sse::decrypt_part_digests(handler, target, sse_mode, extents)?;
+        let md5s = Vec::from_iter(decrypted.iter().map(|part| part.extent.md5));
+        let combine = || default_checksum(&decrypted).map(|sum| to_stored_checksum(&sum));
+        let mut checksum = self.metadata.checksums.first().cloned().or_else(combine);
         sse::encrypt_checksums(sse_mode, &mut checksum)?;
         let complete = CompleteParams {
             versioning: store_versioning(self.version.bucket, target.key),
@@ -137,14 +140,17 @@ async fn copy_parts(
 ) -> Result<Option<(Vec<Part>, CopyPath)>, S3Error> {
     let permit = copier.handler.concurrent_copies.try_acquire();
     let concurrency = if permit.is_ok() { CONCURRENT_PARTS } else { 1 };
+    // The copy of an object without a checksum gains the default one, from those of its parts.
+    let gained = copier
+        .source
+        .checksums
+        .is_empty()
+        .then_some(ChecksumAlgorithm::DEFAULT);
     let new_parts = copier.source.extents().map(|(extent, range)| NewPart {
         number: extent.number,
         range,
         extent: Some(extent),
-        algorithm: extent
-            .checksum
-            .as_ref()
-            .map(|sum| from_stored_kind(sum.kind)),
+        algorithm: gained.or_else(|| Some(from_stored_kind(extent.checksum.as_ref()?.kind))),
     });
     let new_parts = Vec::from_iter(new_parts);
     // All files were pinned together, so only the first part can show that they were already gone.

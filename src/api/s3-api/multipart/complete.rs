@@ -108,7 +108,7 @@ fn check_part(upload: &Upload, requested: &CompletedPart, stored: &Part) -> Resu
 
 /// Returns the checksum of an upload that was created without an algorithm. There is none if a part
 /// declared another algorithm than the default.
-fn default_checksum(parts: &[Part]) -> Option<ObjectChecksum> {
+pub(crate) fn default_checksum(parts: &[Part]) -> Option<ObjectChecksum> {
     let with_size = |part: &Part| {
         let sum = part_checksum(part).filter(|sum| sum.algorithm() == ChecksumAlgorithm::DEFAULT);
         Some((sum?, part.extent.plain_size()))
