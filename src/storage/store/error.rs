@@ -2,6 +2,9 @@
 
 use types::{BucketId, NameError, Timestamp, VersionId};
 
+/// The error of a copy that must read and encode its data instead.
+pub(crate) const NOT_REUSABLE: Error = Error::Unavailable(Cause::ShardsNotReusable);
+
 /// An error returned by a store operation.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {

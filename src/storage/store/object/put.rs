@@ -11,7 +11,7 @@ use types::{DataId, DataLocation, RecordHeader, RecordKind, SequenceNumber, Vers
 use crate::commit::CommitPayload;
 use crate::commit::enqueue::{ChangeSource, EntrySource};
 use crate::commit::rewrite::{check_extents_readable, reusing_files};
-use crate::error::{Cause, Error};
+use crate::error::{Error, NOT_REUSABLE};
 use crate::object::foreign::{place_reserved_version, place_version};
 use crate::protocol::heal::HealDepth;
 use crate::protocol::preconditions::Preconditions;
@@ -24,9 +24,6 @@ use crate::set::key_locks::KeyGuard;
 use crate::set::leaseholder::{LEASE_LOST, Lease};
 use crate::shards::inline::KeyRef;
 use crate::shards::unstage::{UnstageGuard, may_have_been_sent};
-
-/// The error of a copy that must read and encode its data instead.
-pub(crate) const NOT_REUSABLE: Error = Error::Unavailable(Cause::ShardsNotReusable);
 
 impl ErasureSet {
     /// Locks the key, checks the preconditions and commits a new version.

@@ -13,8 +13,7 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout};
 use types::{DataId, DataLocation, StorageClass};
 
-use crate::error::Error;
-use crate::object::put::NOT_REUSABLE;
+use crate::error::{Error, NOT_REUSABLE};
 use crate::protocol::heal::HealDepth;
 use crate::protocol::write::StagedData;
 use crate::record::location::KeyLocation;

@@ -6,8 +6,7 @@ use futures_util::future::BoxFuture;
 use quorum::DriveMask;
 use types::{BucketId, DataLocation, ObjectKey, VersionId};
 
-use crate::error::{Error, WriteError};
-use crate::object::put::NOT_REUSABLE;
+use crate::error::{Error, NOT_REUSABLE, WriteError};
 use crate::protocol::write::{PutOutput, PutParams, StagedData, Versioning};
 use crate::record::metadata::ObjectMetadata;
 use crate::set::ErasureSet;
