@@ -47,6 +47,8 @@ struct Idle {
     mapped_units: usize,
     /// The thread that unmaps them when they expire. It ends when there are none.
     reaper: Option<Thread>,
+    /// Whether they never expire, so that no such thread starts.
+    is_permanent: bool,
 }
 
 impl Idle {
@@ -200,8 +202,12 @@ impl UploadPool {
 }
 
 impl Default for UploadPool {
+    /// Creates a pool that keeps its idle buffers. It starts no thread, so a simulation that uses it
+    /// does not depend on the real clock.
     fn default() -> Self {
-        Self::new(DEFAULT_LEN)
+        let pool = Self::new(DEFAULT_LEN);
+        pool.0.idle.lock().is_permanent = true;
+        pool
     }
 }
 
@@ -253,7 +259,7 @@ impl Drop for UploadBuffer {
         let mut idle = self.pool.0.idle.lock();
         let returned = self.mapping.take().map(|mapping| (mapping, Instant::now()));
         idle.mappings.extend(returned);
-        if idle.reaper.is_none() {
+        if idle.reaper.is_none() && !idle.is_permanent {
             let pool = Arc::downgrade(&self.pool.0);
             // After a failure, the next buffer tries again.
             let builder = thread::Builder::new().name("upload-pool".to_owned());
