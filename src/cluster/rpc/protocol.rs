@@ -31,7 +31,7 @@ pub(crate) fn add_io_owner(headers: &mut HeaderMap) {
     }
 }
 
-/// Returns the owner that a request names.
+/// Returns the I/O owner in a request's headers, or [`IoOwner::NODE`] if it is absent or invalid.
 pub(crate) fn io_owner(headers: &HeaderMap) -> IoOwner {
     let value = || headers.get(IO_OWNER_HEADER)?.to_str().ok()?.parse().ok();
     value().map_or(IoOwner::NODE, IoOwner::from_u64)

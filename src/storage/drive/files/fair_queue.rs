@@ -37,7 +37,7 @@ const BACKGROUND: usize = 0;
 /// The capacity that an empty queue keeps.
 const IDLE_CAPACITY: usize = 16;
 
-/// A kind of work that has threads of its own.
+/// Selects one of a drive's thread pools: the readers, or the writers of staged shard files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lane {
     Read,

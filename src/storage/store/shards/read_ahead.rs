@@ -28,7 +28,7 @@ use crate::set::{BufferBudget, ErasureSet};
 use crate::shards::{ExtentReader, ShardReaders};
 
 /// The size of a window in bytes, and the unit of a [`BufferBudget`]. A scrub rounds it up to whole
-/// frames. A download rounds it down, so that a response fits one HTTP/2 frame and is not copied.
+/// frames. A download rounds it down.
 const WINDOW_LEN: usize = 1 << 20;
 /// The size of a download's first window, before it is rounded up to whole frames. Each further one
 /// is twice as long, so a client that stalls or disconnects early costs little.

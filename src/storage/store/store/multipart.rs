@@ -194,7 +194,8 @@ impl<'a> Multipart<'a> {
     /// # Errors
     ///
     /// [`Cause::ShardsNotReusable`](crate::Cause::ShardsNotReusable) if the caller must stream the
-    /// data to [`Self::put_part`] instead. Nothing was written then. Otherwise as that function.
+    /// data to [`Self::put_part`] instead; nothing has been written. The other errors are those of
+    /// [`Self::put_part`].
     pub async fn copy_part<B: Body>(
         self,
         source: ExtentCopy<'_>,
