@@ -900,6 +900,7 @@ impl Drive for LocalDrive {
     }
 
     fn unstage(&self, data: DataId) -> DriveFuture<()> {
+        self.stages.cancel(data);
         self.submit_read(move |shared| {
             shared.shards.discard_staged(data);
             Ok(())

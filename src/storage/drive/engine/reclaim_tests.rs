@@ -5,13 +5,16 @@ use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::time::Duration;
 
+use bytes::Bytes;
+use types::DataId;
+
 use super::disk_full_tests::{formatted_mount, tombstone, wait_until};
 use super::tests::{
     commit, formatted_dir, identity, mark_committed, open_drive, runtime, seq_at, sequences,
     test_key,
 };
 use super::{Limits, LocalDrive, Options};
-use crate::api::{Discard, Drive, DriveFuture, Error, Status};
+use crate::api::{Discard, Drive, DriveFuture, Error, StageRequest, Status};
 use crate::encryption::tests::secret;
 
 const MIB: u64 = 1 << 20;
@@ -183,4 +186,26 @@ fn entry_longer_than_spares_survives_restart() {
             [number]
         );
     }
+}
+
+#[test]
+fn unstage_removes_a_file_that_finishes_later_but_not_one_that_begins_later() {
+    let dir = formatted_dir();
+    let drive = open_with(dir.path(), Limits::default());
+    let data = DataId::from_bytes([7; 16]);
+    let begin = async || {
+        let request = StageRequest::new(data, test_key("a"));
+        let mut stager = drive.stage(request).await.unwrap();
+        stager.append(Bytes::from_static(b"x")).await.unwrap();
+        stager
+    };
+    let staged_files = || fs::read_dir(dir.path().join("tmp/7")).unwrap().count();
+    runtime().block_on(async {
+        let early = begin().await;
+        drive.unstage(data).await.unwrap();
+        assert_eq!(early.finish().await, Err(Error::NotStaged(data)));
+        assert_eq!(staged_files(), 0);
+        begin().await.finish().await.unwrap();
+        assert_eq!(staged_files(), 1);
+    });
 }

@@ -161,7 +161,10 @@ impl ShardFiles {
         let (tmp_file, header) = file.sync(&self.syncs)?;
         // Loads the directory blocks that the committer needs to publish the file.
         let _ = self.find_free_generation(data, 0);
+        // Under the lock, a file is either abandoned here or found by a later `discard_staged`.
+        let mut entries = self.staged.lock();
         if is_abandoned() {
+            drop(entries);
             return Err(Error::NotStaged(data));
         }
         let staged = StagedEntry {
@@ -171,8 +174,9 @@ impl ShardFiles {
             staged_at: Instant::now(),
             keep_open,
         };
-        let replaced = self.staged.lock().insert(data, staged);
+        let replaced = entries.insert(data, staged);
         // Delete the replaced file outside the lock.
+        drop(entries);
         drop(replaced);
         self.failpoints.hit("stage.after-sync");
         Ok(StagedShard {

@@ -1,8 +1,9 @@
 //! The async interface for staging: a bounded queue in front of a drive's writer threads.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
@@ -11,6 +12,7 @@ use parking_lot::Mutex;
 use support::IoOwner;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::timeout;
+use types::DataId;
 
 use super::fair_queue::Lane;
 use super::gather::{Chunk, Gatherer};
@@ -44,6 +46,8 @@ pub(crate) struct StagingQueue {
     budget: Arc<Semaphore>,
     /// The budgets of the owners that are staging files.
     owner_budgets: Mutex<BTreeMap<IoOwner, Weak<Semaphore>>>,
+    /// The flags that cancel the unfinished files of each data ID.
+    cancellations: Mutex<HashMap<DataId, Weak<AtomicBool>>>,
     deadline: Duration,
 }
 
@@ -69,6 +73,7 @@ impl StagingQueue {
             borrowed_bytes,
             budget,
             owner_budgets: Mutex::default(),
+            cancellations: Mutex::default(),
             deadline,
         }
     }
@@ -89,6 +94,7 @@ impl StagingQueue {
         let task = Arc::new(StagingTask {
             files: Arc::clone(&self.files),
             submitter: self.workers.submitter(),
+            is_cancelled: self.cancellation(request.data),
             request,
             progress: Mutex::new(progress),
         });
@@ -101,6 +107,28 @@ impl StagingQueue {
             deadline: self.deadline,
             finished: false,
         }))
+    }
+
+    /// Makes the files that were begun for `data` fail to finish, unless they are already staged.
+    pub(crate) fn cancel(&self, data: DataId) {
+        let flag = self.cancellations.lock().remove(&data);
+        if let Some(is_cancelled) = flag.as_ref().and_then(Weak::upgrade) {
+            is_cancelled.store(true, Ordering::Relaxed);
+        }
+    }
+
+    /// Returns the flag that the next [`Self::cancel`] of `data` sets.
+    fn cancellation(&self, data: DataId) -> Arc<AtomicBool> {
+        let mut flags = self.cancellations.lock();
+        if let Some(flag) = flags.get(&data).and_then(Weak::upgrade) {
+            return flag;
+        }
+        if flags.len() == flags.capacity() {
+            flags.retain(|_, flag| flag.strong_count() > 0);
+        }
+        let flag = Arc::default();
+        flags.insert(data, Arc::downgrade(&flag));
+        flag
     }
 
     /// Returns the budget of the current owner.
@@ -136,6 +164,7 @@ struct StagingTask {
     files: Arc<ShardFiles>,
     submitter: Submitter,
     request: StageRequest,
+    is_cancelled: Arc<AtomicBool>,
     progress: Mutex<Progress>,
 }
 
@@ -264,8 +293,9 @@ impl StagingTask {
         let member = self.progress.lock().member.take();
         let member = member.filter(|_| file.is_ok());
         let (files, position) = (Arc::clone(&self.files), self.request.row_position);
+        let is_cancelled = Arc::clone(&self.is_cancelled);
         let sync = move || {
-            let is_abandoned = || reply_tx.is_closed();
+            let is_abandoned = || reply_tx.is_closed() || is_cancelled.load(Ordering::Relaxed);
             let staged =
                 file.and_then(|file| files.finish(file, position, is_batched, is_abandoned));
             // A registered file stays even if nobody waits, because it may have replaced a repair's.
