@@ -23,6 +23,7 @@ use quorum::DriveMask;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use types::DataId;
 
+use crate::encoding::buffers::ALIGNMENT;
 use crate::idle_cores::MAX_JOBS;
 use crate::set::{BufferBudget, ErasureSet};
 use crate::shards::{ExtentReader, ShardReaders};
@@ -33,8 +34,6 @@ const WINDOW_LEN: usize = 1 << 20;
 /// The size of a download's first window, before it is rounded up to whole frames. Each further one
 /// is twice as long, so a client that stalls or disconnects early costs little.
 pub(super) const MIN_WINDOW_LEN: usize = 256 << 10;
-/// The unit of direct I/O in bytes.
-pub(super) const BLOCK_ALIGNMENT: usize = 4096;
 /// How far apart the frames are that a reader requests concurrently.
 const MAX_REORDER: u64 = MAX_JOBS as u64;
 
@@ -287,7 +286,7 @@ impl ReadAhead {
         let mut end = extent.layout.frame_offset(stripe + frames);
         let mut head = None;
         if self.is_repair() {
-            let align = |offset: u64| offset.next_multiple_of(BLOCK_ALIGNMENT as u64);
+            let align = |offset: u64| offset.next_multiple_of(ALIGNMENT as u64);
             let previous = state.windows.last().filter(|last| last.frames.end == frame);
             if let Some(previous) = previous.filter(|_| align(offset) < end) {
                 head = Some(previous.tail(offset));

@@ -9,14 +9,14 @@ use erasure::{FRAME_HEADER_LEN, FrameId};
 use futures_util::future::join_all;
 use quorum::DriveMask;
 
+use crate::encoding::buffers::ALIGNMENT;
 use crate::error::Error;
 use crate::set::repair_budget::RepairBudget;
-use crate::shards::read_ahead::BLOCK_ALIGNMENT;
 use crate::shards::unstage::UnsentFiles;
 use crate::shards::{ExtentReader, StripeShards};
 
 /// The longest read from another node in bytes. Longer ones would be split, and joined by copying.
-const REMOTE_READ_LEN_MAX: u64 = (2 << 20) - BLOCK_ALIGNMENT as u64;
+const REMOTE_READ_LEN_MAX: u64 = (2 << 20) - ALIGNMENT as u64;
 
 /// A shard file that is being written.
 struct Target {
@@ -207,9 +207,9 @@ struct FrameBuffer {
 impl FrameBuffer {
     /// Creates a buffer for `len` bytes at `offset` of a file.
     fn new(offset: u64, len: usize) -> Self {
-        let bytes = vec![0; len + 2 * BLOCK_ALIGNMENT];
-        let skew = usize::try_from(offset % BLOCK_ALIGNMENT as u64).unwrap_or(0);
-        let start = bytes.as_ptr().align_offset(BLOCK_ALIGNMENT) + skew;
+        let bytes = vec![0; len + 2 * ALIGNMENT];
+        let skew = usize::try_from(offset % ALIGNMENT as u64).unwrap_or(0);
+        let start = bytes.as_ptr().align_offset(ALIGNMENT) + skew;
         Self {
             bytes,
             filled: start..start,
