@@ -23,7 +23,7 @@ from harness.encryption import (
     start_without_master_key,
 )
 from harness.events import Receiver, event_rule, put_event_rules, summarize
-from harness.healing import PUBLIC_METRICS, flip_bit, run_census
+from harness.healing import PUBLIC_METRICS, flip_bit, run_census, wait_healed
 from harness.key_rotation import finish_rewrap, json_request, restart, run_batch, static_keys
 from harness.metrics import MetricsPage
 from harness.multipart import PART, complete_upload, create_upload
@@ -314,6 +314,8 @@ def test_damaged_shards_are_never_copied(node, damage, shape):
         before = shard_files(*drives)
         shape.put(s3, bucket, key)
         wait_committed(node)
+        # A scan that an earlier missing file has started would repair these before the copy.
+        wait_healed(node)
         files = [path for path, size in shard_files(*drives).items() if path not in before and size in sizes]
         assert len(files) >= len(drives)
         for path in files:
