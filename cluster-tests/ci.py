@@ -1,6 +1,6 @@
 """Selects and runs the end-to-end tests of `scripts/test --more`.
 
-    ci.py core            run the fixed core
+    ci.py core DEADLINE   run the fixed core; of its suites, no test starts after this Unix time
     ci.py fill DEADLINE   run further tests until this Unix time, and print what is left out
 
 See docs/internals/testing.md. CI_BASE names the commit against which changes are determined.
@@ -199,11 +199,20 @@ def without_passed(cases):
     return [case for case in cases if f"tests/{case.name}" not in passed and not case.is_in_first_tier]
 
 
-def run_core(cases):
-    core = without_passed(select_core(cases))
+def split_core(core: list[Case], commit: str) -> tuple[list[Case], list[Case], list[Case]]:
+    """Returns the tests that must run alone, the other named ones, and the suites in this commit's order."""
+    alone = [case for case in core if case.folder == "console" or "timing" in case.markers]
+    named = [case for case in core if case.name in CORE_CASES and case not in alone]
+    return alone, named, shuffle([case for case in core if case not in alone and case not in named], commit)
+
+
+def run_core(cases: list[Case], deadline: float) -> None:
+    alone, named, suites = split_core(without_passed(select_core(cases)), git("rev-parse", "HEAD"))
     # The core's update test needs no set-up. Whole files go to a worker, to share their server.
-    run([case for case in core if case.folder != "console"], DEFAULT_GROUP, "--dist=loadfile", "--no-loadscope-reorder")
-    run([case for case in core if case.folder == "console"], Group("0"))
+    by_file = "--dist=loadfile", "--no-loadscope-reorder"
+    run(named, DEFAULT_GROUP, *by_file)
+    run(alone, Group("0"))
+    run(suites, DEFAULT_GROUP, *by_file, f"--deadline={deadline}")
 
 
 def fill(cases, deadline):
@@ -248,8 +257,8 @@ def main():
     inventory = json.loads(INVENTORY.read_text())
     cases = [Case(name.removeprefix("tests/"), frozenset(markers)) for name, markers in inventory.items()]
     match sys.argv[1:]:
-        case ["core"]:
-            run_core(cases)
+        case ["core", deadline]:
+            run_core(cases, float(deadline))
         case ["fill", deadline]:
             fill(cases, float(deadline))
         case _:

@@ -17,6 +17,12 @@ def test_core_has_slow_tests_only_by_name():
     assert ci.select_core([*core, Case("s3/b.py::c", SLOW), Case("drives/b.py::c")]) == core
 
 
+def test_only_the_suites_of_the_core_can_miss_its_deadline():
+    timed, fault = Case(ci.CORE_CASES[0], frozenset({"timing"})), Case(ci.CORE_CASES[1])
+    browser, suite = Case("console/a.py::t"), Case("s3/a.py::t")
+    assert ci.split_core([suite, timed, fault, browser], "commit") == ([timed, browser], [fault], [suite])
+
+
 @pytest.mark.parametrize("suffix", ["_renamed", "[parameter]"])
 def test_renamed_core_test_is_an_error(suffix):
     first, *others = ci.CORE_CASES
