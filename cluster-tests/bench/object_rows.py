@@ -78,6 +78,9 @@ def read_row(objects: Objects, clients: int, length: int = 0, payload: str = "un
 
     def measure(trial: Trial) -> Result:
         op = "range" if length else "get"
+        if objects.size > SMALL:
+            # The other rows may have displaced the objects from the page cache.
+            trial.server.run("get", **objects.flags, clients=4, ops=objects.keys, shuffle=0)
         return trial.load(op, **objects.flags, clients=clients, part_size=length or None, payload=payload)
 
     fields |= describe("GET", length or objects.size, clients, payload)
@@ -194,6 +197,8 @@ def large_copy_rows(huge: Objects, part_size: int, suffix: str, **fields: Any) -
             return etags[0]
 
         def copy(client: Client, _: int) -> None:
+            # A server may close a connection that stays unused for as long as the parts take.
+            client.connection.close()
             with concurrent.futures.ThreadPoolExecutor(4) as pool:
                 complete_upload(client, prefix, query, list(pool.map(copy_part, range(0, huge.size, part_size))))
 
