@@ -60,7 +60,9 @@ def test_linearizable_under_leaseholder_pauses(lab, plan):
 
 @pytest.mark.root
 @pytest.mark.min_nodes(3)
+@pytest.mark.timing
 def test_linearizable_under_partitions(isolated_lab, plan):
+    """Runs alone: on a busy machine, the pauses between partitions are too short for the minimum of writes."""
     check_under_fault(isolated_lab, plan, faults.partition_network)
 
 
