@@ -93,8 +93,7 @@ class Session:
         directory = self.server.home / new_name()
         directory.mkdir()
         # Otherwise the first client would fill the server's page cache for the second.
-        with Client(self.server, self.server.ports[0]) as client:
-            client.send(f"/{BUCKET}/{self.prefix}{self.names[0]}", method="GET")
+        self.server.request("GET", f"/{BUCKET}/{self.prefix}{self.names[0]}")
         result = self.time(command, source, f"{directory}/")
         equal, _, _ = filecmp.cmpfiles(self.files, directory, self.names, shallow=False)
         verify(equal == self.names, "a file differs from its object")
