@@ -559,7 +559,7 @@ pub trait Drive: Send + Sync {
         Box::pin(std::future::ready(Err(UNSUPPORTED)))
     }
     /// Removes the staged file `data`, if there is one. The caller must know that no commit will
-    /// refer to it. Committed files are not affected. One that is being written may fail to finish.
+    /// refer to it. Committed files are not affected. In-progress writes of `data` may fail.
     ///
     /// This only frees space early: a drive also discards staged files after a day.
     fn unstage(&self, _data: DataId) -> DriveFuture<()> {

@@ -46,7 +46,7 @@ pub(crate) struct StagingQueue {
     budget: Arc<Semaphore>,
     /// The budgets of the owners that are staging files.
     owner_budgets: Mutex<BTreeMap<IoOwner, Weak<Semaphore>>>,
-    /// The flags that cancel the unfinished files of each data ID.
+    /// Cancellation flags of in-progress writes, by data ID.
     cancellations: Mutex<HashMap<DataId, Weak<AtomicBool>>>,
     deadline: Duration,
 }
@@ -109,7 +109,7 @@ impl StagingQueue {
         }))
     }
 
-    /// Makes the files that were begun for `data` fail to finish, unless they are already staged.
+    /// Cancels in-progress writes of `data`, which then fail with [`Error::NotStaged`].
     pub(crate) fn cancel(&self, data: DataId) {
         let flag = self.cancellations.lock().remove(&data);
         if let Some(is_cancelled) = flag.as_ref().and_then(Weak::upgrade) {
@@ -117,7 +117,7 @@ impl StagingQueue {
         }
     }
 
-    /// Returns the flag that the next [`Self::cancel`] of `data` sets.
+    /// Returns the cancellation flag for `data`, creating it if necessary.
     fn cancellation(&self, data: DataId) -> Arc<AtomicBool> {
         let mut flags = self.cancellations.lock();
         if let Some(flag) = flags.get(&data).and_then(Weak::upgrade) {
