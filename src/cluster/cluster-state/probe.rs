@@ -5,7 +5,6 @@ use std::sync::Weak;
 use std::time::Duration;
 
 use proto::raft::ProbeResponse;
-use support::tick;
 use tokio::time::{Instant, sleep};
 use types::Timestamp;
 
@@ -25,11 +24,13 @@ pub(crate) async fn probe_loop(cluster_state: Weak<ClusterState>, peer: u64) {
         let responded = cluster_state.probe(peer).await;
         cluster_state.evaluate_links();
         drop(cluster_state);
-        if responded {
-            tick(PROBE_INTERVAL).await;
+        // On a shared tick, the adjacent messages would let TCP resend a lost probe before it is late.
+        let delay = if responded {
+            PROBE_INTERVAL
         } else {
-            sleep(PROBE_RETRY_DELAY).await;
-        }
+            PROBE_RETRY_DELAY
+        };
+        sleep(delay).await;
     }
 }
 
