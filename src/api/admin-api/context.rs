@@ -4,13 +4,14 @@ mod changes;
 pub(crate) mod delegation;
 pub(crate) mod deployment;
 pub(crate) mod read_only;
+pub(crate) mod response_keys;
 
 use std::sync::{Arc, Weak};
 
 use admission::Connection;
 use auth::{
-    AccessKey, Action, ConditionValues, Identity, Permit, Resource, Salt, SecretKey,
-    decrypt_payload, encrypt_payload, normalize_name,
+    AccessKey, Action, ConditionValues, Identity, Permit, Resource, SecretKey, decrypt_payload,
+    normalize_name,
 };
 use bulk::BulkService;
 use bytes::Bytes;
@@ -31,6 +32,7 @@ use types::Timestamp;
 use zeroize::Zeroizing;
 
 use crate::context::deployment::Deployment;
+use crate::context::response_keys::ResponseKeys;
 use crate::providers::ldap::{LdapProvider, LdapUser};
 use crate::request::{from_json, invalid_argument};
 use crate::response::{AdminResponse, map_propose_error, raw_json_response, to_json};
@@ -61,6 +63,7 @@ pub struct AdminContext {
     pub ldap: Option<Arc<LdapProvider>>,
     /// The caller's secret key, which encrypts sensitive request and response bodies.
     pub(crate) secret: SecretKey,
+    pub(crate) response_keys: Arc<ResponseKeys>,
     /// The token of the caller's session, or empty.
     pub(crate) session_token: String,
     /// Whether the console gateway built the request. Its bodies are then not encrypted.
@@ -306,10 +309,9 @@ impl AdminContext {
         if self.is_console {
             return Ok(raw_json_response(plaintext.to_vec()));
         }
-        let mut salt: Salt = [0; _];
-        getrandom::fill(&mut salt).map_err(|_| ErrorCode::InternalError)?;
-        let secret = self.secret.clone();
-        let ciphertext = self.run_blocking(move || encrypt_payload(&secret, &salt, &plaintext));
+        let keys = Arc::clone(&self.response_keys);
+        let (access_key, secret) = (self.access_key().to_owned(), self.secret.clone());
+        let ciphertext = self.run_blocking(move || keys.encrypt(&access_key, &secret, &plaintext));
         Ok(raw_json_response(
             ciphertext.await.ok_or(ErrorCode::InternalError)?,
         ))

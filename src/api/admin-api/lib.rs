@@ -38,6 +38,7 @@ mod unsupported;
 
 pub use context::AdminContext;
 pub use context::deployment::Deployment;
+pub use context::response_keys::ResponseKeys;
 pub use iam::account::{acl_access, describe_account, public_access};
 pub use iam::users::check_credential;
 pub use kms::batch::{batch_job_metrics, notify_finished_jobs};

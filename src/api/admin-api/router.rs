@@ -40,6 +40,7 @@ use crate::context;
 use crate::context::AdminContext;
 use crate::context::delegation::CredentialLimits;
 use crate::context::deployment::Deployment;
+use crate::context::response_keys::ResponseKeys;
 use crate::iam::links::LinkOp;
 use crate::iam::sessions::RevokeRequest;
 use crate::iam::{groups, policies, root, service_accounts, sessions, users};
@@ -72,6 +73,8 @@ pub struct AdminHandler {
     pub bulk: Arc<BulkService>,
     /// The LDAP identity provider, if any.
     pub ldap: Option<Arc<LdapProvider>>,
+    /// The keys that encrypt confidential responses.
+    pub response_keys: Arc<ResponseKeys>,
 }
 
 impl AdminHandler {
@@ -184,6 +187,7 @@ impl AdminHandler {
             keyring: Arc::clone(&self.keyring),
             connection: Arc::clone(connection),
             secret,
+            response_keys: Arc::clone(&self.response_keys),
             is_console,
             has_strict_parser: s3_types::has_strict_parser(&parts.headers),
             body,

@@ -32,13 +32,30 @@ const PBKDF_AES: u8 = 2;
 /// Random bytes for the salt and nonce of one payload. They must never be reused.
 pub type Salt = [u8; SALT_LEN + NONCE_LEN];
 
-/// Encrypts a payload. Key derivation takes 64 MiB and blocks for tens of milliseconds.
+/// A key for payloads, with the salt from which their receiver derives it.
+pub struct PayloadKey {
+    salt: [u8; SALT_LEN],
+    key: Zeroizing<[u8; 32]>,
+}
+
+impl PayloadKey {
+    /// Derives a key, which takes 64 MiB and blocks for tens of milliseconds.
+    pub fn derive(secret: &SecretKey, salt: [u8; SALT_LEN]) -> Option<Self> {
+        let key = derive_argon2id(secret, &salt)?;
+        Some(Self { salt, key })
+    }
+
+    /// Encrypts a payload. A nonce must never be reused with this key.
+    pub fn encrypt(&self, nonce: [u8; NONCE_LEN], plaintext: &[u8]) -> Option<Vec<u8>> {
+        let chunks = encrypt_chunks(Aes256Gcm::new((&*self.key).into()), nonce, plaintext)?;
+        Some([&self.salt[..], &[ARGON_AES], &nonce, &chunks].concat())
+    }
+}
+
+/// Encrypts a payload with a [newly derived](PayloadKey::derive) key.
 pub fn encrypt_payload(secret: &SecretKey, random: &Salt, plaintext: &[u8]) -> Option<Vec<u8>> {
-    let (salt, nonce) = random.split_first_chunk::<SALT_LEN>()?;
-    let nonce: [u8; NONCE_LEN] = nonce.try_into().ok()?;
-    let cipher = Aes256Gcm::new((&*derive_argon2id(secret, salt)?).into());
-    let chunks = encrypt_chunks(cipher, nonce, plaintext)?;
-    Some([&salt[..], &[ARGON_AES], &nonce, &chunks].concat())
+    let (salt, nonce) = random.split_first_chunk()?;
+    PayloadKey::derive(secret, *salt)?.encrypt(nonce.try_into().ok()?, plaintext)
 }
 
 /// Encrypts a payload with a random key. The nonce is fixed, so the key must not be reused.

@@ -44,7 +44,8 @@ mod sigv4;
 pub use action::Action;
 pub use dn::{DistinguishedName, normalize_name};
 pub use encrypted_payload::{
-    Salt, decrypt_payload, decrypt_with_one_time_key, encrypt_payload, encrypt_with_one_time_key,
+    PayloadKey, Salt, decrypt_payload, decrypt_with_one_time_key, encrypt_payload,
+    encrypt_with_one_time_key,
 };
 pub use error::Error;
 pub use json::parse_unambiguous_json;

@@ -702,6 +702,7 @@ impl ApiBuilder {
             replicator: Arc::clone(&node.replicator),
             notifier: Arc::clone(&node.sources.notifier),
             ldap: ldap.clone(),
+            response_keys: Arc::default(),
         };
         let sts = StsHandler::new(
             Arc::clone(&node.iam),
