@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use super::listing::list_objects;
-use super::oracle::{BodySpec, Oracle};
+use super::oracle::Oracle;
 use super::requests::{self, MIN_PART_SIZE, RequestError, object_path, send};
 use super::uploads::UploadRef;
 use crate::load::body::splitmix;
@@ -209,13 +209,7 @@ async fn copy(
         let Some(source) = oracle.known_value(from).filter(|_| from != to) else {
             return Ok(());
         };
-        oracle.begin_with_value(
-            to,
-            Some(BodySpec {
-                part_size: 0,
-                ..source
-            }),
-        )
+        oracle.begin_with_value(to, Some(source))
     };
     let outcome = requests::copy(connection, from, to).await;
     if record_outcome(cycle, outcome)?.is_some() {
