@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from typing import Any
 
 from harness import KIB, body, map_files, wait_until
+from harness.admin_api import admin_request
 from harness.encryption import md5_etag
 from harness.metrics import MetricsPage
 from harness.multipart import PART, complete_upload, create_upload, etag_of, upload_parts
@@ -45,6 +46,18 @@ def wait_committed(*servers: Any) -> None:
     """Waits until every drive has committed its shard files. A response needs only a quorum."""
     staging = [drive / "tmp" for server in servers for drive in server.drives]
     wait_until("no file is staged", lambda: not any(any(map_files(path, bool)) for path in staging))
+
+
+def wait_for_no_uploads(server: Any, bucket: str) -> None:
+    """Waits until a small bucket's usage counts only its versions. No listing shows the upload of a copy."""
+    listed = server.client().list_object_versions(Bucket=bucket)
+    versions = len(listed.get("Versions", []) + listed.get("DeleteMarkers", []))
+
+    def counted() -> int | None:
+        quota = admin_request(server, "GET", "get-bucket-quota", query=f"bucket={bucket}&usage=true")
+        return quota["used"]["objects"] if "used" in quota else None
+
+    wait_until("no upload is left", lambda: counted() == versions)
 
 
 @contextlib.contextmanager

@@ -11,7 +11,7 @@ import pytest
 
 from harness import MIB, Server, assert_error, body, shard_files, wait_until
 from harness.cluster.lab import Lab
-from harness.copies import MULTIPART, SINGLE, Shape, copy_path, wait_committed
+from harness.copies import MULTIPART, SINGLE, Shape, copy_path, wait_committed, wait_for_no_uploads
 from harness.encryption import (
     KEY,
     OTHER,
@@ -349,7 +349,7 @@ def test_damaged_shards_are_never_copied(node, damage, shape):
         assert_error("NoSuchKey", s3.get_object, Bucket=bucket, Key="none")
         s3.delete_object(Bucket=bucket, Key="lost")
         wait_for_files_of(4)
-    wait_until("no upload is left", lambda: "Uploads" not in s3.list_multipart_uploads(Bucket=bucket))
+    wait_for_no_uploads(node, bucket)
     node.stop()
     run_census(node)
 

@@ -11,6 +11,7 @@ import time
 import pytest
 
 from harness import MIB, Server, body, map_files, sign, wait_until
+from harness.copies import wait_for_no_uploads
 from harness.events import Receiver, event_rule, put_event_rules, summarize
 from harness.healing import PUBLIC_METRICS
 from harness.key_rotation import json_request
@@ -53,6 +54,7 @@ def pause_during_copies(stack, server, bucket):
     wait_until(
         "the copies are staging", lambda: len(staged_sizes()) == len(copies) or select.select(sockets, [], [], 0)[0]
     )
+    assert "Uploads" not in s3.list_multipart_uploads(Bucket=bucket)
     earlier = s3.put_object(Bucket=bucket, Key="copied", Body=b"earlier")["VersionId"]
     s3.put_object(Bucket=bucket, Key="refused", Body=b"kept")
     server.process.send_signal(signal.SIGSTOP)
@@ -125,7 +127,7 @@ def test_long_copy_returns_its_version_and_is_recorded_by_its_outcome(tmp_path):
         wait_until("the copies are audited", lambda: len(outcomes()) == 5)
         expected = dict.fromkeys(["copied", "in-parts"], (200, None)) | dict.fromkeys(abandoned, (499, None))
         assert outcomes() == expected | {"refused": (412, "PreconditionFailed")}
-        wait_until("the abandoned upload is aborted", lambda: "Uploads" not in s3.list_multipart_uploads(Bucket=bucket))
+        wait_for_no_uploads(server, bucket)
         page = MetricsPage(server, "v2/metrics/cluster")
         errors = [page.total(f"minio_s3_requests_{kind}_errors_total", api="copyobject") for kind in ("4xx", "5xx")]
         assert errors == [1, 0]

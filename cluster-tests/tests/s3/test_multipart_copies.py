@@ -8,7 +8,7 @@ import pytest
 from harness import MIB, Server, assert_error, body, shard_files, wait_until
 from harness.bulk import BulkApi, job_request
 from harness.cli import ALIAS, client
-from harness.copies import MULTIPART, Shape, copy_path, counted_paths
+from harness.copies import MULTIPART, Shape, copy_path, counted_paths, wait_for_no_uploads
 from harness.encryption import md5_etag
 from harness.events import Receiver, event_rule, put_event_rules, summarize
 from harness.healing import PUBLIC_METRICS
@@ -41,10 +41,6 @@ def describe(s3: Any, bucket: str, key: str) -> list[Any]:
     return found
 
 
-def has_no_uploads(s3: Any, bucket: str) -> bool:
-    return "Uploads" not in s3.list_multipart_uploads(Bucket=bucket)
-
-
 @pytest.mark.parametrize("algorithm", ["CRC32", "SHA256"])
 @pytest.mark.parametrize("last", [b"end", b""])
 def test_copy_has_the_parts_etag_and_checksums_of_its_source_on_every_path(node, algorithm, last):
@@ -62,7 +58,7 @@ def test_copy_has_the_parts_etag_and_checksums_of_its_source_on_every_path(node,
         for response in found:
             response.pop("StorageClass", None)
         assert found == expected, path
-    assert has_no_uploads(s3, bucket)
+    wait_for_no_uploads(node, bucket)
 
 
 def test_copy_has_one_part_if_it_needs_a_checksum_of_the_whole_data(node):
@@ -106,7 +102,7 @@ def test_copy_is_one_write_with_conditions_and_an_event():
         s3.copy_object(**at, IfMatch=MULTIPART.etag)
         assert summarize(receiver.wait_for(bucket, 2)) == [("Copy", "copy")] * 2
         wait_until("two objects have files", lambda: len(shard_files(*server.drives)) == 16)
-        assert has_no_uploads(s3, bucket)
+        wait_for_no_uploads(server, bucket)
 
 
 def test_copy_gets_its_own_lock_and_leaves_that_of_its_source(node):

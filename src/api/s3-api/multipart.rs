@@ -110,6 +110,7 @@ pub(crate) async fn create(
         metadata,
         class,
         now: req.now,
+        is_internal: false,
     };
     let started = start_upload(handler, object, &new, sse_mode.as_ref());
     let id = reservation.commit(started).await?;
@@ -581,6 +582,7 @@ fn uploads_request(bucket: BucketId, op: &ListMultipartUploads) -> Result<Upload
         after: after.map(|key| (key, upload)),
         delimiter: op.scope.delimiter.clone(),
         max_entries: usize::try_from(op.scope.keys_max).unwrap_or(1000).min(1000),
+        includes_internal: false,
     })
 }
 

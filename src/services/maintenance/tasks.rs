@@ -478,6 +478,7 @@ mod tests {
             metadata: ObjectMetadata::default(),
             class: StorageClass::Standard,
             now: Timestamp::from_millis(now),
+            is_internal: false,
         };
         let old = store
             .multipart()
@@ -562,6 +563,7 @@ mod tests {
             metadata: ObjectMetadata::default(),
             class: StorageClass::Standard,
             now: Timestamp::from_millis(0),
+            is_internal: false,
         };
         let upload = store.multipart().create(bucket, &key, &new).await.unwrap();
         let environment = Arc::new(FakeEnvironment::default());

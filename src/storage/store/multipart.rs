@@ -40,6 +40,8 @@ use crate::set::key_locks::KeyGuard;
 
 /// The page size of a scan, in records.
 const SCAN_PAGE_LEN: usize = 1_000;
+/// The ETag in the header of an [internal](NewUpload::is_internal) upload. Scans see only headers.
+pub(crate) const INTERNAL_UPLOAD: Etag = Etag::Multipart([0; 16], 0);
 
 /// The state of an upload, as determined by its leaseholder.
 pub(crate) enum UploadState {
@@ -87,6 +89,9 @@ impl<'a> SetUploads<'a> {
             .set
             .shardless_header(object, null, zero, zero, params.now);
         header.class = params.class;
+        if params.is_internal {
+            header.etag = INTERNAL_UPLOAD;
+        }
         // Check first: a sequence number that is issued but never sent would stall the slot's
         // commit watermark.
         self.set

@@ -38,7 +38,7 @@ impl Drop for OpenUpload {
         let (store, key) = (Arc::clone(&self.store), self.key.clone());
         let (bucket, id, now) = (self.bucket, self.id, self.now);
         tokio::spawn(async move {
-            // The upload then expires like any abandoned one.
+            // The upload then expires.
             if let Err(error) = store.multipart().abort(bucket, &key, id, now).await {
                 tracing::debug!(%error, "failed to abort the upload of an unfinished copy");
             }
@@ -62,6 +62,7 @@ impl ObjectCopy<'_> {
             },
             class: version.class,
             now,
+            is_internal: true,
         };
         let kind = self.wrapping_key.as_ref().map(WrappingKey::kind);
         let write = async {
@@ -178,7 +179,7 @@ fn map_upload_error(error: S3Error) -> S3Error {
     match error.code {
         ErrorCode::NoSuchUpload | ErrorCode::InvalidPart => S3Error::new(
             ErrorCode::ServiceUnavailable,
-            "The multipart upload of this copy was aborted or changed. Please try again.",
+            "The copy made no progress for too long, or its bucket was deleted. Please try again.",
         ),
         _ => error,
     }

@@ -247,6 +247,7 @@ impl TestNode {
             metadata: ObjectMetadata::default(),
             class: StorageClass::Standard,
             now: Timestamp::from_millis(3),
+            is_internal: false,
         };
         let id = self
             .store
@@ -392,6 +393,7 @@ impl TestNode {
             after: None,
             delimiter: None,
             max_entries: 100,
+            includes_internal: false,
         };
         let page = self.store.multipart().list(&uploads).await;
         let page = page.unwrap_or_else(|error| panic!("{context}: {error}"));

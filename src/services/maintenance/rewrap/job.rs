@@ -82,6 +82,7 @@ impl<'a> RewrapPass<'a> {
                         after: None,
                         delimiter: None,
                         max_entries: UPLOADS_PER_PAGE,
+                        includes_internal: true,
                     })
                 };
                 Some(BucketCursor {

@@ -128,6 +128,7 @@ async fn bucket_is_deleted_before_its_uploads_are_aborted() {
         metadata: ObjectMetadata::default(),
         class: StorageClass::Standard,
         now,
+        is_internal: false,
     };
     let upload = store.multipart().create(bucket, &key, &new).await.unwrap();
 

@@ -167,6 +167,7 @@ impl CopiedParts {
         let (id, prev) = (header.created_seq, SequenceNumber::ZERO);
         let copy = RecordHeader {
             class: header.class,
+            etag: header.etag,
             ..set.shardless_header(header.kind, header.version, id, prev, header.modified)
         };
         let (loc, guard) = (&self.upload_loc.upload, self.guard.clone());

@@ -119,7 +119,7 @@ convert_enum!(HealDepth => pb::HealDepth { Records, Shards });
 convert_struct!(DeleteParams => pb::Delete {
     versioning, version, preconditions, now, bypass_governance, context,
 });
-convert_struct!(NewUpload => pb::CreateUpload { metadata, class, now });
+convert_struct!(NewUpload => pb::CreateUpload { metadata, class, now, is_internal });
 convert_struct!(CompleteParams => pb::CompleteUpload {
     versioning, preconditions, parts, etag, checksum, now, context, reserved_version,
 });

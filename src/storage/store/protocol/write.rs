@@ -193,6 +193,9 @@ pub struct NewUpload {
     pub class: StorageClass,
     /// Wall-clock time at which the upload was initiated. Not used for ordering.
     pub now: Timestamp,
+    /// Whether the server creates it for a copy. Clients cannot list such an upload, and it expires
+    /// early. Needs format level 10.
+    pub is_internal: bool,
 }
 
 /// The parameters of a part write.

@@ -358,6 +358,7 @@ impl<'a> Expirer<'a> {
             after: scan.position.after.clone(),
             delimiter: None,
             max_entries: PAGE_LEN,
+            includes_internal: true,
         };
         let uploads = self.list_sets(scan, |sets| async move {
             self.store.multipart().list_headers(&sets, request).await

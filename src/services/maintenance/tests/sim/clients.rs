@@ -251,6 +251,7 @@ impl Client {
             metadata: encryption.metadata.clone(),
             class,
             now,
+            is_internal: false,
         };
         let upload = self
             .store

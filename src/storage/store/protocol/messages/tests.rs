@@ -191,6 +191,7 @@ fn arb_op() -> impl Strategy<Value = KeyOp> {
             metadata,
             class: StorageClass::Standard,
             now,
+            is_internal: true,
         }))
     });
     let complete =

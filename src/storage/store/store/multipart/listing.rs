@@ -13,6 +13,7 @@ use crate::commit::upload::Upload;
 use crate::error::Error;
 use crate::list::scan::QuorumScan;
 use crate::list::{CurrentView, prefix_end};
+use crate::multipart::INTERNAL_UPLOAD;
 use crate::record::location::UploadLocation;
 use crate::record::metadata::{MetadataDecodeError, ObjectMetadata};
 use crate::set::ErasureSet;
@@ -23,6 +24,8 @@ use crate::store::multipart::Multipart;
 const CONCURRENCY: usize = 16;
 /// How many uploads are examined before the expired ones are aborted.
 const ABORT_PAGE_LEN: usize = 256;
+/// The longest idle time of an internal upload, which no client can abort.
+const INTERNAL_IDLE_MILLIS_MAX: u64 = 60 * 60 * 1000;
 
 /// The result of aborting the expired uploads of one page.
 #[derive(Debug, Default)]
@@ -59,6 +62,8 @@ pub struct UploadsRequest {
     pub delimiter: Option<String>,
     /// The maximum number of uploads and common prefixes.
     pub max_entries: usize,
+    /// Whether to include [internal](crate::NewUpload::is_internal) uploads.
+    pub includes_internal: bool,
 }
 
 /// An entry of an upload listing.
@@ -167,6 +172,9 @@ impl<'a> Multipart<'a> {
         request: &UploadsRequest,
     ) -> Result<Option<ScannedEntry>, Error> {
         while let Some((upload_loc, header, set)) = self.next_upload(scan).await? {
+            if header.etag == INTERNAL_UPLOAD && !request.includes_internal {
+                continue;
+            }
             let Some(prefix) = common_prefix(request, upload_loc.key.as_str()) else {
                 let key = upload_loc.key.as_str().to_owned();
                 return Ok(Some((key, Some((header, upload_loc, set)))));
@@ -243,7 +251,7 @@ impl<'a> Multipart<'a> {
     /// [`Expirer::assigned_sets`](crate::Expirer::assigned_sets). The first `position` is empty.
     ///
     /// The pages cover all buckets, including deleted ones. Uploads that a lifecycle rule covers
-    /// are left to that rule.
+    /// are left to that rule. Internal uploads expire within an hour, whatever the rules.
     ///
     /// # Errors
     ///
@@ -333,16 +341,20 @@ impl<'a> Multipart<'a> {
                 break;
             }
             page.scanned += 1;
-            if before.is_none_or(|before| header.modified < before)
-                && !part
-                    .namespace
-                    .set(upload_loc.upload.slot)
-                    .has_abort_rule(&upload_loc, &header)
-            {
-                expired.push(upload_loc);
+            let set = part.namespace.set(upload_loc.upload.slot);
+            let before = if header.etag == INTERNAL_UPLOAD {
+                let idle_since = now.as_millis().saturating_sub(INTERNAL_IDLE_MILLIS_MAX);
+                before.map(|before| before.max(Timestamp::from_millis(idle_since)))
+            } else if set.has_abort_rule(&upload_loc, &header) {
+                continue;
+            } else {
+                before
+            };
+            if before.is_none_or(|before| header.modified < before) {
+                expired.push((upload_loc, before));
             }
         }
-        let aborts = stream::iter(expired).map(|upload_loc| async move {
+        let aborts = stream::iter(expired).map(|(upload_loc, before)| async move {
             if let Some(before) = before
                 && self.has_part_since(bucket, &upload_loc, before).await?
             {

@@ -494,6 +494,7 @@ async fn an_upload_whose_only_record_is_damaged_is_listed_and_aborted() {
         after: None,
         delimiter: None,
         max_entries: 10,
+        includes_internal: false,
     };
     assert_eq!(
         store

@@ -126,6 +126,7 @@ async fn upload_rewrap_recovers_interrupted_completion() {
         },
         class: StorageClass::Standard,
         now: now(),
+        is_internal: false,
     };
     let id = store
         .multipart()

@@ -253,6 +253,7 @@ pub(crate) async fn open_uploads(store: &Store) -> usize {
         after: None,
         delimiter: None,
         max_entries: 10,
+        includes_internal: false,
     };
     store
         .multipart()

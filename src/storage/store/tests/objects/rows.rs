@@ -121,6 +121,7 @@ async fn versions_and_uploads_stay_with_their_key() {
         after: None,
         delimiter: None,
         max_entries: 100,
+        includes_internal: false,
     };
     let listed = store.multipart().list(&uploads).await.unwrap().entries;
     let listed = listed.into_iter().map(|upload| match upload {

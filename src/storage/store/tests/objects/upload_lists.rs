@@ -17,6 +17,7 @@ fn uploads_request(prefix: &str, delimiter: Option<&str>, max_entries: usize) ->
         after: None,
         delimiter: delimiter.map(str::to_owned),
         max_entries,
+        includes_internal: false,
     }
 }
 
@@ -119,6 +120,7 @@ async fn expired_uploads_are_aborted_in_all_buckets() {
         metadata: store::ObjectMetadata::default(),
         class: types::StorageClass::Standard,
         now: now(),
+        is_internal: false,
     };
     let stray = store
         .multipart()
@@ -206,6 +208,46 @@ async fn orphan_parts_are_removed_despite_corrupt_object_record() {
     }
     assert!(fixture.drives[2].files().is_empty());
     assert!(run_scan(&store, HealDepth::Records).await.is_healed());
+}
+
+#[tokio::test(start_paused = true)]
+async fn internal_upload_is_hidden_and_expires_after_an_hour() {
+    let fixture = Fixture::new(2, 2);
+    let store = fixture.store(1);
+    let new = store::NewUpload {
+        metadata: store::ObjectMetadata::default(),
+        class: types::StorageClass::Standard,
+        now: now(),
+        is_internal: true,
+    };
+    let (uploads, name) = (store.multipart(), key("folder/copy"));
+    let internal = uploads.create(bucket(), &name, &new).await.unwrap();
+    part(&store, "folder/copy", internal, 1, &content(500, 1)).await;
+    let visible = create(&store, "own").await.unwrap();
+    for delimiter in [None, Some("/")] {
+        let page = uploads
+            .list(&uploads_request("", delimiter, 1))
+            .await
+            .unwrap();
+        assert_eq!(page_entries(&page), [("own".to_owned(), Some(visible))]);
+        assert!(!page.truncated);
+    }
+    let all = UploadsRequest {
+        includes_internal: true,
+        ..uploads_request("", None, 10)
+    };
+    assert_eq!(uploads.list(&all).await.unwrap().entries.len(), 2);
+
+    let after_minutes = |minutes: u64| Timestamp::from_millis(now().as_millis() + minutes * 60_000);
+    assert_eq!(expire(&store, now(), after_minutes(59)).await, Ok(0));
+    assert_eq!(expire(&store, now(), after_minutes(61)).await, Ok(1));
+    assert_eq!(
+        upload(&store, "folder/copy", internal).await,
+        Err(Error::NoSuchUpload)
+    );
+    assert!(upload(&store, "own", visible).await.is_ok());
+    quiesce().await;
+    assert!(fixture.drives.iter().all(|drive| drive.files().is_empty()));
 }
 
 /// Aborts the expired uploads of all pages, and returns their number.

@@ -28,6 +28,7 @@ pub(crate) async fn create(store: &Store, name: &str) -> Result<SequenceNumber, 
         },
         class: StorageClass::Standard,
         now: now(),
+        is_internal: false,
     };
     store.multipart().create(bucket(), &key(name), &new).await
 }
