@@ -48,16 +48,15 @@ def wait_committed(*servers: Any) -> None:
     wait_until("no file is staged", lambda: not any(any(map_files(path, bool)) for path in staging))
 
 
+def count_uploads(server: Any, bucket: str) -> int:
+    """Counts the open uploads of a bucket. Unlike a listing, a lifecycle dry run sees those of copies."""
+    rules = b"""<LifecycleConfiguration><Rule><Status>Enabled</Status><Filter/><AbortIncompleteMultipartUpload>
+        <DaysAfterInitiation>1</DaysAfterInitiation></AbortIncompleteMultipartUpload></Rule></LifecycleConfiguration>"""
+    return int(admin_request(server, "POST", "lifecycle/dry-run", rules, f"bucket={bucket}")["scanned"])
+
+
 def wait_for_no_uploads(server: Any, bucket: str) -> None:
-    """Waits until a small bucket's usage counts only its versions. No listing shows the upload of a copy."""
-    listed = server.client().list_object_versions(Bucket=bucket)
-    versions = len(listed.get("Versions", []) + listed.get("DeleteMarkers", []))
-
-    def counted() -> int | None:
-        quota = admin_request(server, "GET", "get-bucket-quota", query=f"bucket={bucket}&usage=true")
-        return quota["used"]["objects"] if "used" in quota else None
-
-    wait_until("no upload is left", lambda: counted() == versions)
+    wait_until("no upload is left", lambda: count_uploads(server, bucket) == 0)
 
 
 @contextlib.contextmanager

@@ -1,4 +1,4 @@
-"""Copies whose response starts before their outcome is known."""
+"""Copies whose response starts before their outcome is known, or that a crash interrupts."""
 
 import contextlib
 import http.client
@@ -10,13 +10,14 @@ import time
 
 import pytest
 
-from harness import MIB, Server, body, map_files, sign, wait_until
-from harness.copies import wait_for_no_uploads
+from harness import MIB, Server, body, map_files, shard_files, sign, wait_until
+from harness.admin_api import admin_request
+from harness.copies import Shape, count_uploads, wait_for_no_uploads
 from harness.events import Receiver, event_rule, put_event_rules, summarize
 from harness.healing import PUBLIC_METRICS
 from harness.key_rotation import json_request
 from harness.metrics import MetricsPage
-from harness.multipart import complete_upload, create_upload
+from harness.multipart import PART, complete_upload, create_upload
 
 # After this time, the server sends status 200.
 KEEP_ALIVE_SECONDS = 20
@@ -54,7 +55,6 @@ def pause_during_copies(stack, server, bucket):
     wait_until(
         "the copies are staging", lambda: len(staged_sizes()) == len(copies) or select.select(sockets, [], [], 0)[0]
     )
-    assert "Uploads" not in s3.list_multipart_uploads(Bucket=bucket)
     earlier = s3.put_object(Bucket=bucket, Key="copied", Body=b"earlier")["VersionId"]
     s3.put_object(Bucket=bucket, Key="refused", Body=b"kept")
     server.process.send_signal(signal.SIGSTOP)
@@ -131,3 +131,33 @@ def test_long_copy_returns_its_version_and_is_recorded_by_its_outcome(tmp_path):
         page = MetricsPage(server, "v2/metrics/cluster")
         errors = [page.total(f"minio_s3_requests_{kind}_errors_total", api="copyobject") for kind in ("4xx", "5xx")]
         assert errors == [1, 0]
+
+
+def test_crash_during_a_copy_leaves_no_upload_that_is_listed_or_charged():
+    shape = Shape(dict.fromkeys(range(1, 25), body("part", PART)))
+    with Server(drives=1) as server:
+        s3, bucket = server.client(), server.bucket()
+        json_request(server, "POST", "kms/v1/key/create", "key-id=other")
+        shape.put(s3, bucket, "source")
+        for attempt in range(ATTEMPTS):
+            files = len(shard_files(*server.drives)) + 2
+            with contextlib.closing(begin_copy(server, bucket, f"copy{attempt}")):
+                wait_until("parts are copied", lambda files=files: len(shard_files(*server.drives)) >= files)
+                server.kill()
+            server.start()
+            if count_uploads(server, bucket):
+                break
+        else:
+            pytest.fail("the copies always finished before the kill")
+
+        assert "Uploads" not in s3.list_multipart_uploads(Bucket=bucket)
+        # Usage from before the crash has fewer objects.
+        for key in ("a", "b"):
+            s3.put_object(Bucket=bucket, Key=key, Body=b"")
+        sizes = [entry["Size"] for entry in s3.list_objects_v2(Bucket=bucket)["Contents"]]
+
+        def charges_only_objects():
+            used = admin_request(server, "GET", "get-bucket-quota", query=f"bucket={bucket}&usage=true").get("used")
+            return used and used["objects"] == len(sizes) and used["size"] - sum(sizes) < PART
+
+        wait_until("the quota counts only the objects", charges_only_objects)

@@ -84,7 +84,7 @@ pub use shard_copy::ShardCopy;
 #[cfg(any(test, feature = "suite"))]
 pub use suite::{DriveFactory, run_conformance_suite};
 pub use upload_pool::{UploadBuffer, UploadPool};
-pub use usage::{DriveUsage, UsageCounters};
+pub use usage::{DriveUsage, INTERNAL_UPLOAD, UsageCounters};
 pub use window::Window;
 
 /// Name of the directory in which the node keeps its audit queues. The engine never reads it, and

@@ -6,7 +6,7 @@ use std::ops::AddAssign;
 use std::time::Duration;
 
 use types::{
-    BucketId, DataLocation, QuotaCharge, RecordHeader, RecordKind, SequenceNumber, VersionId,
+    BucketId, DataLocation, Etag, QuotaCharge, RecordHeader, RecordKind, SequenceNumber, VersionId,
     sort_versions,
 };
 
@@ -15,6 +15,8 @@ use crate::record_key::KeySpace;
 
 /// The typical length of a record's index entry, in bytes.
 const INDEX_ENTRY_LEN: u64 = 180;
+/// The ETag in the headers of an upload that the server has created for a copy, and of its parts.
+pub const INTERNAL_UPLOAD: Etag = Etag::Multipart([0; 16], 0);
 
 /// The usage of one bucket in one or more slots.
 ///
@@ -225,7 +227,11 @@ impl KeyUsage {
         let Some(current) = self.current else {
             return (counters, 0);
         };
+        // The copy has reserved its quota, and no client could free what a crash leaves of it.
+        let is_internal = current.etag == INTERNAL_UPLOAD;
         match space {
+            KeySpace::Uploads if is_internal => counters.uploads = 1,
+            KeySpace::Parts if is_internal => {}
             KeySpace::Uploads => {
                 counters.uploads = 1;
                 counters.charged_objects = 1;

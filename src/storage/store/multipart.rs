@@ -20,7 +20,7 @@ pub(crate) mod copy;
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use drive::{Scan, VersionSelector, Window};
+use drive::{INTERNAL_UPLOAD, Scan, VersionSelector, Window};
 use futures_util::future::BoxFuture;
 use quorum::{DriveMask, ListDecision};
 use types::{DataLocation, Etag, RecordHeader, RecordKind, SequenceNumber, Timestamp, VersionId};
@@ -40,8 +40,6 @@ use crate::set::key_locks::KeyGuard;
 
 /// The page size of a scan, in records.
 const SCAN_PAGE_LEN: usize = 1_000;
-/// The ETag in the header of an [internal](NewUpload::is_internal) upload. Scans see only headers.
-pub(crate) const INTERNAL_UPLOAD: Etag = Etag::Multipart([0; 16], 0);
 
 /// The state of an upload, as determined by its leaseholder.
 pub(crate) enum UploadState {
@@ -61,6 +59,14 @@ impl Upload {
         } else {
             ReferencedParts::Nothing
         }
+    }
+}
+
+/// Returns the ETag for the header of a part, which is internal if `origin` is.
+fn part_etag(origin: &RecordHeader, etag: Etag) -> Etag {
+    match origin.etag {
+        INTERNAL_UPLOAD => INTERNAL_UPLOAD,
+        _ => etag,
     }
 }
 
@@ -285,12 +291,16 @@ impl<'a> SetUploads<'a> {
             else {
                 return Err(Error::NoSuchUpload);
             };
+            let change = WriteParams {
+                etag: part_etag(&resolved.upload.header, change.etag),
+                ..*change
+            };
             self.set
                 .commit_version_locked(
                     &upload_loc.part(number),
                     guard,
                     resolved.lease,
-                    change,
+                    &change,
                     content,
                 )
                 .await

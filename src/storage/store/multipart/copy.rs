@@ -10,8 +10,8 @@ use types::{ByteRange, DataId, Etag, Geometry, RecordHeader, SequenceNumber};
 use crate::commit::CommitPayload;
 use crate::commit::upload::{ResolvedUpload, Upload};
 use crate::error::Error;
-use crate::multipart::SetUploads;
 use crate::multipart::cleanup::{ReferencedParts, clean_up_parts, confirm_closed};
+use crate::multipart::{SetUploads, part_etag};
 use crate::protocol::preconditions::Preconditions;
 use crate::protocol::write::{Versioning, WriteParams};
 use crate::record::location::UploadLocation;
@@ -123,7 +123,7 @@ impl CopiedParts {
         let change = WriteParams {
             versioning: Versioning::Off,
             preconditions: &Preconditions::Unconditional,
-            etag: Etag::Md5(extent.md5),
+            etag: part_etag(header, Etag::Md5(extent.md5)),
             class: header.class,
             now: header.modified,
             metadata: &part_metadata(&extent),

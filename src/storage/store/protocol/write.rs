@@ -193,8 +193,8 @@ pub struct NewUpload {
     pub class: StorageClass,
     /// Wall-clock time at which the upload was initiated. Not used for ordering.
     pub now: Timestamp,
-    /// Whether the server creates it for a copy. Clients cannot list such an upload, and it expires
-    /// early. Needs format level 10.
+    /// Whether the server creates it for a copy. Clients cannot list such an upload and are not
+    /// charged for it, and it expires early. Needs format level 10.
     pub is_internal: bool,
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use drive::{KeySpace, RecordKey, Scan, VersionSelector};
+use drive::{INTERNAL_UPLOAD, KeySpace, RecordKey, Scan, VersionSelector};
 use futures_util::future::{BoxFuture, try_join_all};
 use futures_util::stream::{self, StreamExt};
 use quorum::ListDecision;
@@ -13,7 +13,6 @@ use crate::commit::upload::Upload;
 use crate::error::Error;
 use crate::list::scan::QuorumScan;
 use crate::list::{CurrentView, prefix_end};
-use crate::multipart::INTERNAL_UPLOAD;
 use crate::record::location::UploadLocation;
 use crate::record::metadata::{MetadataDecodeError, ObjectMetadata};
 use crate::set::ErasureSet;
