@@ -12,9 +12,17 @@ const CREDENTIALS_MAX: usize = 256;
 /// How many responses share a key. Two of their random nonces are equal with probability 2^-45.
 const USES_MAX: u32 = 1024;
 
-/// The response keys of recent callers, with the number of their uses.
+/// A digest of an access key and its secret.
+type CredentialDigest = [u8; 32];
+
+struct CountedKey {
+    key: Arc<PayloadKey>,
+    uses: u32,
+}
+
+/// The response keys of recent callers.
 #[derive(Default)]
-pub struct ResponseKeys(Mutex<HashMap<[u8; 32], (Arc<PayloadKey>, u32)>>);
+pub struct ResponseKeys(Mutex<HashMap<CredentialDigest, CountedKey>>);
 
 impl ResponseKeys {
     /// Encrypts a response for a credential. Blocks if its key must be derived.
@@ -36,21 +44,25 @@ impl ResponseKeys {
         key.encrypt(random()?, plaintext)
     }
 
-    fn reuse(&self, credential: &[u8; 32]) -> Option<Arc<PayloadKey>> {
+    fn reuse(&self, credential: &CredentialDigest) -> Option<Arc<PayloadKey>> {
         let mut keys = self.0.lock();
-        let (key, uses) = keys
+        let kept = keys
             .get_mut(credential)
-            .filter(|(_, uses)| *uses < USES_MAX)?;
-        *uses += 1;
-        Some(Arc::clone(key))
+            .filter(|kept| kept.uses < USES_MAX)?;
+        kept.uses += 1;
+        Some(Arc::clone(&kept.key))
     }
 
-    fn insert(&self, credential: [u8; 32], key: PayloadKey) -> Arc<PayloadKey> {
+    fn insert(&self, credential: CredentialDigest, key: PayloadKey) -> Arc<PayloadKey> {
         let (key, mut keys) = (Arc::new(key), self.0.lock());
         if keys.len() >= CREDENTIALS_MAX {
             keys.clear();
         }
-        keys.insert(credential, (Arc::clone(&key), 1));
+        let kept = CountedKey {
+            key: Arc::clone(&key),
+            uses: 1,
+        };
+        keys.insert(credential, kept);
         key
     }
 }
