@@ -24,7 +24,7 @@ pub(crate) async fn probe_loop(cluster_state: Weak<ClusterState>, peer: u64) {
         let responded = cluster_state.probe(peer).await;
         cluster_state.evaluate_links();
         drop(cluster_state);
-        // On a shared tick, the adjacent messages would let TCP resend a lost probe before it is late.
+        // Not a shared tick: gossip right after a lost probe lets TCP resend it before it is late.
         let delay = if responded {
             PROBE_INTERVAL
         } else {
