@@ -8,7 +8,7 @@ import pytest
 from harness import MIB, Server, assert_error, body, shard_files, wait_until
 from harness.bulk import BulkApi, job_request
 from harness.cli import ALIAS, client
-from harness.copies import MULTIPART, Shape, copy_path, counted_paths, wait_for_no_uploads
+from harness.copies import MULTIPART, Shape, copy_path, count_uploads, counted_paths
 from harness.encryption import md5_etag
 from harness.events import Receiver, event_rule, put_event_rules, summarize
 from harness.healing import PUBLIC_METRICS
@@ -58,7 +58,7 @@ def test_copy_has_the_parts_etag_and_checksums_of_its_source_on_every_path(node,
         for response in found:
             response.pop("StorageClass", None)
         assert found == expected, path
-    wait_for_no_uploads(node, bucket)
+    assert count_uploads(node, bucket) == 0
 
 
 def test_copy_has_one_part_if_it_needs_a_checksum_of_the_whole_data(node):
@@ -102,7 +102,7 @@ def test_copy_is_one_write_with_conditions_and_an_event():
         s3.copy_object(**at, IfMatch=MULTIPART.etag)
         assert summarize(receiver.wait_for(bucket, 2)) == [("Copy", "copy")] * 2
         wait_until("two objects have files", lambda: len(shard_files(*server.drives)) == 16)
-        wait_for_no_uploads(server, bucket)
+        assert count_uploads(server, bucket) == 0
 
 
 def test_copy_gets_its_own_lock_and_leaves_that_of_its_source(node):
