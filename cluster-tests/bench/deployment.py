@@ -33,7 +33,7 @@ def find_program(name, package):
 
 
 def reload_program(path: pathlib.Path) -> None:
-    """Reads a program into the page cache anew. One that is cached in scattered pages runs up to 12% slower."""
+    """Evicts a program from the page cache and reads it again. Fragmented cached pages slow it down."""
     with open(path, "rb") as file, open(os.devnull, "wb") as sink:
         os.fsync(file.fileno())
         os.posix_fadvise(file.fileno(), 0, 0, os.POSIX_FADV_DONTNEED)

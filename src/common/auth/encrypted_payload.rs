@@ -32,14 +32,14 @@ const PBKDF_AES: u8 = 2;
 /// Random bytes for the salt and nonce of one payload. They must never be reused.
 pub type Salt = [u8; SALT_LEN + NONCE_LEN];
 
-/// A key for payloads, with the salt from which their receiver derives it.
+/// A payload encryption key and the salt that it was derived with.
 pub struct PayloadKey {
     salt: [u8; SALT_LEN],
     key: Zeroizing<[u8; 32]>,
 }
 
 impl PayloadKey {
-    /// Derives a key, which takes 64 MiB and blocks for tens of milliseconds.
+    /// Derives a key from `secret`. Allocates 64 MiB and blocks for tens of milliseconds.
     pub fn derive(secret: &SecretKey, salt: [u8; SALT_LEN]) -> Option<Self> {
         let key = derive_argon2id(secret, &salt)?;
         Some(Self { salt, key })

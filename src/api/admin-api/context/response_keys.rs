@@ -1,4 +1,4 @@
-//! Keeps the keys of encrypted responses, because deriving one takes 64 MiB and tens of milliseconds.
+//! Caches the keys of encrypted responses, which are expensive to derive.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -7,7 +7,7 @@ use auth::{PayloadKey, SecretKey};
 use parking_lot::Mutex;
 use sha2::{Digest, Sha256};
 
-/// How many credentials have a key. One more discards them all.
+/// Maximum number of cached keys. The cache is cleared when it is full.
 const CREDENTIALS_MAX: usize = 256;
 /// How many responses share a key. Two of their random nonces are equal with probability 2^-45.
 const USES_MAX: u32 = 1024;

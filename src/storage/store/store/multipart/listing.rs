@@ -23,7 +23,7 @@ use crate::store::multipart::Multipart;
 const CONCURRENCY: usize = 16;
 /// How many uploads are examined before the expired ones are aborted.
 const ABORT_PAGE_LEN: usize = 256;
-/// The longest idle time of an internal upload, which no client can abort.
+/// Idle time after which an internal upload expires. It is short because clients cannot abort one.
 const INTERNAL_IDLE_MILLIS_MAX: u64 = 60 * 60 * 1000;
 
 /// The result of aborting the expired uploads of one page.
@@ -250,7 +250,7 @@ impl<'a> Multipart<'a> {
     /// [`Expirer::assigned_sets`](crate::Expirer::assigned_sets). The first `position` is empty.
     ///
     /// The pages cover all buckets, including deleted ones. Uploads that a lifecycle rule covers
-    /// are left to that rule. Internal uploads expire within an hour, whatever the rules.
+    /// are left to that rule. Internal uploads ignore the rules, and expire after an idle hour at most.
     ///
     /// # Errors
     ///
