@@ -23,9 +23,10 @@ const GOLDEN: &str = include_str!("syncs.golden");
 const SIZES: [u64; 2] = [4096, 1 << 20];
 /// The write quorum of four drives with parity 2.
 const WRITE_QUORUM: usize = 3;
-/// The time without a sync after which the server counts as idle.
-const IDLE_PERIOD: Duration = Duration::from_millis(1500);
-const IDLE_CHECKS_MAX: usize = 40;
+/// The time without a sync after which the server counts as idle. It exceeds the delay of an idle
+/// drive's index flush.
+const IDLE_PERIOD: Duration = Duration::from_secs(8);
+const IDLE_CHECKS_MAX: usize = 8;
 const TRACED_SYSCALLS: &str = "trace=openat,?mkdir,mkdirat,write,writev,pwrite64,pwritev,pwritev2,sendto,sendmsg,read,recvfrom,\
     fsync,fdatasync,sync_file_range,ftruncate,fallocate,rename,renameat,renameat2,link,linkat";
 
@@ -82,10 +83,10 @@ pub async fn run(mut server: ServerProcess, dir: &Path, bodies: &Bodies) -> Resu
     check_directory_syncs(&trace).map_err(anyhow::Error::msg)
 }
 
-/// Waits for commit watermarks and the startup heal scan, so that their writes are not attributed
-/// to the next PUT.
+/// Waits for commit watermarks, index flushes and the startup heal scan, so that their writes are
+/// not attributed to the next PUT.
 async fn wait_until_idle(trace: &Path) -> Result<()> {
-    let count_syncs = || fs::read_to_string(trace).map(|text| text.matches("fdatasync").count());
+    let count_syncs = || fs::read_to_string(trace).map(|text| text.matches("sync(").count());
     for _ in 0..IDLE_CHECKS_MAX {
         let before = count_syncs()?;
         tokio::time::sleep(IDLE_PERIOD).await;
