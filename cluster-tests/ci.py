@@ -63,8 +63,8 @@ CORE_CASES = (
 )
 # Prefixes of changed paths, and the test folders that they affect.
 AFFECTED_FOLDERS = {
-    "src/storage src/server/server-node src/services/maintenance": "drives cluster",
-    "src/cluster src/storage/proto proto src/server/server-node/cluster": "cluster update",
+    "src/storage src/server/node- src/server/server-node src/services/maintenance": "drives cluster",
+    "src/cluster src/storage/proto proto src/server/node-": "cluster update",
     "src/common/release src/server/server-admin/update scripts/next-release": "update",
     "src/api/s3-api src/common/s3-types src/server/server-http": "s3 security clients",
     "src/common/lifecycle src/services/notify": "s3 security clients",

@@ -9,17 +9,14 @@ use futures_util::future::BoxFuture;
 use store::{Store, VerifiedDrive};
 use types::Epoch;
 
-use crate::drives::discovery::Topology;
-use crate::drives::state_init::{drive_entry, rebuilding_drives};
+use crate::state_init::{drive_entry, rebuilding_drives};
+use crate::topology::Topology;
 
 /// Returns a drive's position and the membership epoch that its rebuild must cover.
 ///
 /// Returns `None` until the drive is admitted, because scans of the previous epoch predate its
 /// loss.
-pub(crate) fn rebuild_target(
-    drive: &LocalDrive,
-    cluster_state: &ClusterState,
-) -> Option<VerifiedDrive> {
+pub fn rebuild_target(drive: &LocalDrive, cluster_state: &ClusterState) -> Option<VerifiedDrive> {
     let drive = drive.identity().number;
     let view = cluster_state.view();
     let assigned = view.assignments.get(&drive);
@@ -33,7 +30,7 @@ pub(crate) fn rebuild_target(
 
 /// Admits drives again that lost records while active or during a rebuild. This invalidates their
 /// earlier acknowledgements and any rebuild in progress.
-pub(crate) fn readmit<'a>(
+pub fn readmit<'a>(
     topology: &'a Topology,
     cluster_state: &'a ClusterState,
     store: &'a Store,
@@ -95,7 +92,7 @@ pub(crate) async fn propagate_admission(
 /// The drive must first hold all Raft records, since they are read from a majority of the active
 /// drives. The cluster state is updated before the drive; an interruption only causes another
 /// rebuild.
-pub(crate) fn activate<'a>(
+pub fn activate<'a>(
     topology: &'a Topology,
     cluster_state: &'a ClusterState,
     drive: &'a LocalDrive,

@@ -6,7 +6,8 @@
 //! offset, each on its own data. `SARSEN_FLIP_PADDING=N` keeps only every Nth padding byte.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fs::{self, File};
+use std::fs;
+use std::fs::File;
 use std::os::unix::fs::FileExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::{Path, PathBuf};
@@ -17,8 +18,8 @@ use std::time::{Duration, Instant};
 use drive::Limits;
 use tempfile::TempDir;
 
-use crate::drives::fixture::{SHARD_FILES, TestNode, release};
-use crate::drives::state_init::rebuilding_drives;
+use crate::fixture::{SHARD_FILES, TestNode, release};
+use crate::state_init::rebuilding_drives;
 
 /// Default distance between flipped bytes.
 const DEFAULT_STRIDE: usize = 997;

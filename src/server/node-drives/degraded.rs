@@ -10,13 +10,13 @@ use futures_util::future::{BoxFuture, join_all};
 use server_host::shutdown::ServiceControl;
 use tokio::time::sleep;
 
-use crate::drives::discovery::Topology;
-use crate::drives::state_init::{StateInitError, check_rows, explain_open_error, is_quorum_member};
+use crate::state_init::{StateInitError, check_rows, is_quorum_member, most_drives_rebuilding};
+use crate::topology::Topology;
 
 /// How often a degraded node checks whether it can return to full service.
 const RECOVERY_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 /// The advice for a cluster that [needs recovery](ClusterState::needs_recovery).
-pub(crate) const RECOVERY_HINT: &str = "half or more of the voters have empty drives and cannot vote; \
+pub const RECOVERY_HINT: &str = "half or more of the voters have empty drives and cannot vote; \
     mount their drives or, if these are lost, stop an intact node and run \
     `sarsen cluster-state recover` there";
 
@@ -25,7 +25,7 @@ fn is_writable(drive: &dyn Drive) -> bool {
 }
 
 /// Returns how many more writable drives this node needs to store the cluster state.
-pub(crate) fn drives_needed(topology: &Topology) -> usize {
+pub fn drives_needed(topology: &Topology) -> usize {
     let drives = topology.state_drives();
     let writable = drives.iter().filter(|drive| is_writable(drive.as_ref()));
     (drives.len() / 2 + 1).saturating_sub(writable.count())
@@ -36,7 +36,7 @@ pub(crate) fn drives_needed(topology: &Topology) -> usize {
 /// # Errors
 ///
 /// Fails if the cluster state cannot be read from the drives.
-pub(crate) fn open_cluster_state(
+pub fn open_cluster_state(
     topology: &Topology,
     config: ClusterStateConfig,
 ) -> BoxFuture<'_, Result<Arc<ClusterState>, StateInitError>> {
@@ -69,7 +69,7 @@ pub(crate) fn open_cluster_state(
 /// # Errors
 ///
 /// Fails if the drives do not match the layout, or a detached state was read with the help of a stale drive.
-pub(crate) fn prepare_read_only(
+pub fn prepare_read_only(
     cluster_state: &ClusterState,
     topology: &Topology,
 ) -> Result<(), StateInitError> {
@@ -128,4 +128,17 @@ async fn can_store_state(topology: &Topology) -> bool {
 pub(crate) fn restart(control: &ServiceControl) {
     tracing::warn!("enough drives are available again; restarting to return to full service");
     control.restart_unless_stopping();
+}
+
+/// Adds the likely cause and remedy to an error from opening the cluster state.
+fn explain_open_error(topology: &Topology, error: cluster_state::Error) -> StateInitError {
+    match error {
+        cluster_state::Error::WrongSecret => {
+            StateInitError::SecretMismatch(topology.secret_location.to_string())
+        }
+        cluster_state::Error::TooFewDrives if most_drives_rebuilding(topology) => {
+            StateInitError::StaleDrives
+        }
+        error => error.into(),
+    }
 }

@@ -4,9 +4,8 @@
 //! default, in the home directory.
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fs, io};
 
 use drive::{FormatLevel, PathState, TooOld};
 use serde::{Deserialize, Serialize};
@@ -14,8 +13,10 @@ use server_config::Config;
 use support::write_atomic;
 use types::DeploymentId;
 
-use crate::cluster::registry::{Registry, write_registry};
-use crate::drives::discovery::{DATA_DIR, DiscoveryError, INSPECT_TIMEOUT, Topology, run_parallel};
+use crate::directories::{INSPECT_TIMEOUT, run_parallel};
+use crate::error::DiscoveryError;
+use crate::minio_drive::DATA_DIR;
+use crate::registry::Registry;
 
 const FILE_NAME: &str = "deployment.json";
 /// The parent of the default state directories, in the home directory.
@@ -41,7 +42,7 @@ struct Contents {
 ///
 /// Several nodes and hosts can share a home directory. A node's record is the one that lists any of
 /// its drives, so that it is still found after drives are added or removed.
-pub(super) fn find_directory(
+pub(crate) fn find_directory(
     state_dir: Option<&Path>,
     home_dir: Option<&Path>,
     drives: &BTreeSet<PathBuf>,
@@ -73,7 +74,7 @@ pub(super) fn find_directory(
 
 /// Returns the default directories, of any host name, that record `deployment` and either one of
 /// `drives` or only drives that have since been moved away.
-pub(super) fn find_former_directories(
+pub(crate) fn find_former_directories(
     home_dir: &Path,
     deployment: DeploymentId,
     drives: &BTreeSet<PathBuf>,
@@ -97,7 +98,7 @@ fn list(directory: &Path) -> Vec<PathBuf> {
 }
 
 /// Returns drive paths in the form in which they are recorded.
-pub(super) fn absolute_paths<'a>(drives: impl Iterator<Item = &'a Path>) -> BTreeSet<PathBuf> {
+pub(crate) fn absolute_paths<'a>(drives: impl Iterator<Item = &'a Path>) -> BTreeSet<PathBuf> {
     let absolute = drives.filter_map(|drive| std::path::absolute(drive).ok());
     absolute.collect()
 }
@@ -130,39 +131,25 @@ pub(crate) fn recorded_registry<'a>(
     registry.filter(|registry| registry.deployment == deployment)
 }
 
-impl Topology {
-    /// Writes a registry to the open drives and the record. Returns whether most of those drives
-    /// have it. Blocks.
-    pub(crate) fn store_registry(&self, registry: &Registry) -> bool {
-        let written = self.on_open_drives(|_| {
-            let text = registry.to_json();
-            move |path: &Path| write_registry(path, &text)
-        });
-        if let Some(path) = self
-            .record_dir
-            .as_ref()
-            .map(|directory| directory.join(FILE_NAME))
-            && let Ok(mut contents) = read(&path)
-            && contents.registry.as_ref() != Some(registry)
-        {
-            contents.registry = Some(registry.clone());
-            contents
-                .drives
-                .extend(self.local_handles().map(|handle| handle.path().to_owned()));
-            if let Err(error) = write_json(&path, &contents) {
-                tracing::warn!(path = %path.display(), %error, "failed to record the cluster registry");
-            }
+/// Adds a registry and the node's `drives` to the record in `directory`, if it has one. Blocks.
+pub(crate) fn record_registry(directory: &Path, registry: &Registry, drives: &[&Path]) {
+    let path = directory.join(FILE_NAME);
+    if let Ok(mut contents) = read(&path)
+        && contents.registry.as_ref() != Some(registry)
+    {
+        contents.registry = Some(registry.clone());
+        contents.drives.extend(drives.iter().map(PathBuf::from));
+        if let Err(error) = write_json(&path, &contents) {
+            tracing::warn!(path = %path.display(), %error, "failed to record the cluster registry");
         }
-        let written = written.into_iter().flatten();
-        2 * written.clone().filter(|written| *written).count() > written.count()
     }
 }
 
 /// The state directory's record of the deployment that this node belongs to.
 #[derive(Default)]
-pub(super) struct DeploymentRecord {
+pub(crate) struct DeploymentRecord {
     /// `None` without a state or home directory.
-    pub(super) path: Option<PathBuf>,
+    pub(crate) path: Option<PathBuf>,
     contents: Contents,
     /// The configured drive directories.
     drives: BTreeSet<PathBuf>,
@@ -172,7 +159,7 @@ pub(super) struct DeploymentRecord {
 
 impl DeploymentRecord {
     /// Reads the record of the node with these drives. It is empty if there is no file.
-    pub(super) fn load<'a>(config: &Config, drives: impl Iterator<Item = &'a PathBuf>) -> Self {
+    pub(crate) fn load<'a>(config: &Config, drives: impl Iterator<Item = &'a PathBuf>) -> Self {
         let drives = absolute_paths(drives.map(PathBuf::as_path));
         let (state_dir, home_dir) = (config.state_dir.as_deref(), config.home_dir.as_deref());
         let directory = find_directory(state_dir, home_dir, &drives);
@@ -194,16 +181,16 @@ impl DeploymentRecord {
         }
     }
 
-    pub(super) fn directory(&self) -> Option<PathBuf> {
+    pub(crate) fn directory(&self) -> Option<PathBuf> {
         Some(self.path.as_ref()?.parent()?.to_owned())
     }
 
-    pub(super) fn deployment(&self) -> Option<DeploymentId> {
+    pub(crate) fn deployment(&self) -> Option<DeploymentId> {
         DeploymentId::parse(&self.contents.deployment).ok()
     }
 
     /// Fails if the record is below the baseline format level.
-    pub(super) fn check_not_too_old(&self) -> Result<(), DiscoveryError> {
+    pub(crate) fn check_not_too_old(&self) -> Result<(), DiscoveryError> {
         if let Some(path) = &self.path
             && self.deployment().is_some()
             && self.contents.format_level < Some(FormatLevel::BASELINE)
@@ -219,7 +206,7 @@ impl DeploymentRecord {
     }
 
     /// Fails if another deployment than `found` is recorded. `None` stands for a new one.
-    pub(super) fn check_deployment(
+    pub(crate) fn check_deployment(
         &self,
         found: Option<DeploymentId>,
     ) -> Result<(), DiscoveryError> {
@@ -238,7 +225,7 @@ impl DeploymentRecord {
     }
 
     /// Checks that a node without any formatted drive may format `drives`.
-    pub(super) fn check_blank_node(&self, drives: &[PathBuf]) -> Result<(), DiscoveryError> {
+    pub(crate) fn check_blank_node(&self, drives: &[PathBuf]) -> Result<(), DiscoveryError> {
         if let Some((record, reason)) = self.path.clone().zip(self.damage.clone()) {
             return Err(DiscoveryError::RecordUnreadable { record, reason });
         }
@@ -250,7 +237,7 @@ impl DeploymentRecord {
 
     /// Returns a mount point that should hold one of `drives` but is not mounted, and the file that
     /// lists it.
-    pub(super) fn find_missing_mount(&self, drives: &[PathBuf]) -> Option<(PathBuf, PathBuf)> {
+    pub(crate) fn find_missing_mount(&self, drives: &[PathBuf]) -> Option<(PathBuf, PathBuf)> {
         let mounted = read_mount_points(MOUNT_TABLE);
         let fstab = read_mount_points(FSTAB);
         let fstab = fstab.iter().map(|mount| (mount, Path::new(FSTAB)));
@@ -272,7 +259,7 @@ impl DeploymentRecord {
 
     /// Records the deployment and the mount points of `drives`. A failure is only logged, because
     /// the state directory may be a read-only mount that supplies the cluster secret.
-    pub(super) fn save<'a>(
+    pub(crate) fn save<'a>(
         &self,
         deployment: DeploymentId,
         drives: impl Iterator<Item = &'a Path>,
@@ -309,14 +296,14 @@ fn read(path: &Path) -> io::Result<Contents> {
 }
 
 /// Replaces the file atomically and durably.
-pub(super) fn write_json(path: &Path, contents: &impl Serialize) -> io::Result<()> {
+pub(crate) fn write_json(path: &Path, contents: &impl Serialize) -> io::Result<()> {
     let directory = path.parent().unwrap_or(path);
     fs::create_dir_all(directory)?;
     write_atomic(path, &serde_json::to_vec_pretty(contents)?, 0o666)
 }
 
 /// Makes a path absolute and resolves symbolic links in the part of it that exists.
-pub(super) fn resolve(path: &Path) -> PathBuf {
+pub(crate) fn resolve(path: &Path) -> PathBuf {
     let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
     let resolved = path.ancestors().find_map(|existing| {
         let rest = path.strip_prefix(existing).ok()?;

@@ -9,26 +9,27 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use drive::{
     Commit, CommitAck, Discard, Drive, DriveFuture, DriveRecords, Identity, LocalDrive, MetaWrite,
-    QueueEntry, QueuePage, QueueRead, QueueScan, QueueWrite, RecordsRequest, Scan, ScanPage,
-    ShardCopy, ShardReader, ShardStager, StageRequest, StagedShard, Status, WatermarkUpdate,
+    Options, QueueEntry, QueuePage, QueueRead, QueueScan, QueueWrite, RecordsRequest, Scan,
+    ScanPage, ShardCopy, ShardReader, ShardStager, StageRequest, StagedShard, Status,
+    WatermarkUpdate,
 };
 use membership::DriveBacking;
 use parking_lot::RwLock;
 use server_config::Endpoint;
 use server_host::clock_ms;
-use server_telemetry::storage_trace::{DriveTracer, TraceChannel, TracedReader};
 use types::{DataId, DeploymentId, DriveId, NodeId};
 
-use crate::bucket_usage::CommittedParities;
-use crate::cluster::registry::NO_NODE;
-use crate::drives::offline_drive::OfflineDrive;
-use crate::drives::sharing::find_backing;
+use crate::committed_parities::CommittedParities;
+use crate::offline_drive::OfflineDrive;
+use crate::registry::NO_NODE;
+use crate::sharing::find_backing;
+use crate::tracer::{DriveTracer, DriveTraces, TracedReader};
 
 /// Placeholder ID for a drive that has not been identified yet.
 pub const UNKNOWN_DRIVE_ID: DriveId = DriveId::from_bytes([0; 16]);
 
 /// Offline reason for a drive that is no longer part of the deployment.
-pub(crate) const REMOVED_REASON: &str =
+pub const REMOVED_REASON: &str =
     "drive was removed from the deployment; erase it before you add it again";
 
 /// Interval for checking whether a detached drive is still referenced.
@@ -69,7 +70,7 @@ pub struct DriveHandle {
     reattachments: AtomicU64,
     attached_at_ms: AtomicU64,
     /// The parities of the objects and parts that were sent to it.
-    pub(crate) committed: CommittedParities,
+    pub committed: CommittedParities,
     /// Traces the requests to a local drive.
     tracer: Option<DriveTracer>,
 }
@@ -102,14 +103,18 @@ impl DriveHandle {
     pub(crate) fn new_offline(
         endpoint: Endpoint,
         identity: Identity,
-        traces: &TraceChannel,
+        traces: &Arc<DriveTraces>,
     ) -> Self {
         let drive = OfflineDrive::new(identity, "not found");
         Self::new(endpoint, Backend::Offline(drive), Some(traces))
     }
 
     /// Creates a handle for an open local drive.
-    pub(crate) fn new_local(endpoint: Endpoint, drive: LocalDrive, traces: &TraceChannel) -> Self {
+    pub(crate) fn new_local(
+        endpoint: Endpoint,
+        drive: LocalDrive,
+        traces: &Arc<DriveTraces>,
+    ) -> Self {
         let backend = Backend::local(Arc::new(drive), endpoint.node);
         Self::new(endpoint, backend, Some(traces))
     }
@@ -119,7 +124,7 @@ impl DriveHandle {
         Self::new(endpoint, Backend::Remote(drive), None)
     }
 
-    fn new(endpoint: Endpoint, backend: Backend, traces: Option<&TraceChannel>) -> Self {
+    fn new(endpoint: Endpoint, backend: Backend, traces: Option<&Arc<DriveTraces>>) -> Self {
         Self {
             number: backend.drive().identity().number,
             tracer: traces.map(|traces| DriveTracer::new(traces, &endpoint.path)),
@@ -174,11 +179,12 @@ impl DriveHandle {
     }
 
     /// Returns whether a local drive counts for its node's copy of the cluster state.
-    pub(crate) fn stores_state(&self) -> bool {
+    pub fn stores_state(&self) -> bool {
         self.stores_state.load(Ordering::Relaxed)
     }
 
-    pub(crate) fn set_stores_state(&self, stores_state: bool) {
+    /// Sets [`Self::stores_state`].
+    pub fn set_stores_state(&self, stores_state: bool) {
         self.stores_state.store(stores_state, Ordering::Relaxed);
     }
 
@@ -217,7 +223,7 @@ impl DriveHandle {
     }
 
     /// Returns when the drive was attached, in milliseconds since the Unix epoch.
-    pub(crate) fn attached_at_ms(&self) -> u64 {
+    pub fn attached_at_ms(&self) -> u64 {
         self.attached_at_ms.load(Ordering::Relaxed)
     }
 
@@ -228,12 +234,12 @@ impl DriveHandle {
     }
 
     /// Returns the number of reattachments since the process started.
-    pub(crate) fn reattachments(&self) -> u64 {
+    pub fn reattachments(&self) -> u64 {
         self.reattachments.load(Ordering::Relaxed)
     }
 
     /// Marks a local position offline and returns its drive. Dropping the drive may block.
-    pub(crate) fn detach(&self, reason: &str) -> Option<Arc<LocalDrive>> {
+    pub fn detach(&self, reason: &str) -> Option<Arc<LocalDrive>> {
         let mut backend = self.backend.write();
         let offline = OfflineDrive::new(backend.drive().identity(), reason);
         match std::mem::replace(&mut *backend, Backend::Offline(offline)) {
@@ -243,7 +249,7 @@ impl DriveHandle {
     }
 
     /// Logs `error`, detaches the drive and closes it in the background.
-    pub(crate) fn mark_offline(&self, error: &str) {
+    pub fn mark_offline(&self, error: &str) {
         tracing::error!(path = %self.path().display(), error, "drive is offline");
         if let Some(drive) = self.detach(error) {
             close_in_background(drive);
@@ -344,11 +350,32 @@ impl Drive for DriveHandle {
 
 /// Drops a drive on a new thread, because closing may block. Drops it on the calling thread if
 /// spawning fails.
-pub(crate) fn close_in_background(drive: impl Send + 'static) {
+pub fn close_in_background(drive: impl Send + 'static) {
     drop(std::thread::Builder::new().spawn(move || drop(drive)));
 }
 
 /// Returns whether the drive responds. It may still be full, read-only or rebuilding.
 pub fn is_online(handle: &DriveHandle) -> bool {
     !matches!(handle.status(), Status::Offline(_))
+}
+
+/// Opens the drive at `path`, or returns the reason why it is offline.
+pub(crate) fn open_drive(
+    path: &Path,
+    identity: &Identity,
+    options: &Options,
+) -> Result<LocalDrive, String> {
+    LocalDrive::open(path, identity, options).map_err(|error| {
+        let reason = match error {
+            drive::Error::Offline(reason) => reason.to_string(),
+            other => other.to_string(),
+        };
+        without_path(&reason, path)
+    })
+}
+
+/// Strips the leading path from an error message, for callers that report it separately.
+pub(crate) fn without_path(reason: &str, path: &Path) -> String {
+    let path = format!("{}: ", path.display());
+    reason.strip_prefix(&path).unwrap_or(reason).to_owned()
 }

@@ -1,10 +1,9 @@
 //! Drive errors that prevent startup.
 
+use std::io;
 use std::path::PathBuf;
 
 use types::DeploymentId;
-
-use crate::drives::discovery::{MissingKey, SecretError};
 
 /// An error in discovering, formatting or opening drives. Displays as one line for the operator.
 #[derive(Debug, thiserror::Error)]
@@ -126,4 +125,109 @@ pub enum DiscoveryError {
     /// A worker thread panicked or could not be started.
     #[error("a drive could not be opened")]
     Interrupted,
+}
+
+/// An error in loading the cluster secret.
+#[derive(Debug, thiserror::Error)]
+pub enum SecretError {
+    /// Neither the state directory nor this node's drives yield the secret.
+    #[error(
+        "the cluster secret of this deployment is not in {file}, and {shortfall}: {}, or set \
+         SARSEN_STATE_DIR to a directory with its `cluster-secret` file",
+        shortfall.remedy()
+    )]
+    Unavailable {
+        /// The file in the state directory, and what is wrong with it if it exists.
+        file: String,
+        /// What is wrong with the copy on the drives.
+        shortfall: Shortfall,
+    },
+    /// The configured secret belongs to another deployment.
+    #[error(
+        "the cluster secret in SARSEN_CLUSTER_SECRET does not decrypt the drives: it belongs to \
+         another deployment, or to a rotation that this node has missed"
+    )]
+    Mismatch,
+    /// The drives need a newer secret than the configured one, or the one that a peer has sent.
+    #[error(
+        "the cluster secret of these drives was replaced by a rotation: set SARSEN_CLUSTER_SECRET to \
+         the new one, or start a node that has it"
+    )]
+    Outdated,
+    /// The file that should supply the secret of a new deployment cannot be read.
+    #[error("{}: {source}", path.display())]
+    StateDirectory {
+        /// The file.
+        path: PathBuf,
+        /// The underlying error.
+        source: io::Error,
+    },
+}
+
+/// Why the copies on the drives do not yield the cluster secret.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
+pub enum Shortfall {
+    /// No drive has a share.
+    #[error("the drives hold no copy of it")]
+    NoCopy,
+    /// Drives or nodes are missing.
+    #[error("too few shares on the drives are readable to reconstruct it")]
+    TooFewShares,
+    /// The copy is encrypted, and no root credential is configured.
+    #[error("its copy on the drives needs the root password")]
+    NoPassword,
+    /// The copy is encrypted under another password.
+    #[error("the root password does not decrypt its copy on the drives")]
+    WrongPassword,
+}
+
+impl Shortfall {
+    /// Returns what makes the copy on the drives usable, or else replaces it.
+    pub fn remedy(self) -> &'static str {
+        match self {
+            Self::NoCopy => "set SARSEN_CLUSTER_SECRET if the deployment was started with it",
+            Self::TooFewShares => "attach the missing drives and start the other nodes",
+            Self::NoPassword | Self::WrongPassword => {
+                "set SARSEN_ROOT_USER and SARSEN_ROOT_PASSWORD to the credential that was last in \
+                 effect"
+            }
+        }
+    }
+}
+
+/// A master key that stored objects depend on is not configured, or may not be.
+#[derive(Debug, thiserror::Error)]
+pub enum MissingKey {
+    /// The key is on the list.
+    #[error(
+        "objects need the master key {path}, but {reason}; configure the key until `admin kms \
+         rewrap` has succeeded, or accept the loss of those objects with SARSEN_KMS_LOST_KEYS={all}"
+    )]
+    Listed {
+        /// The first missing key.
+        path: String,
+        /// What the configuration lacks.
+        reason: String,
+        /// All missing keys, separated by commas.
+        all: String,
+    },
+    /// No drive has an intact list.
+    #[error(
+        "{}/sarsen.keys is unreadable or damaged, and no other drive of this node has an intact \
+         list of the master keys that objects need; repair the file, or check that all of those \
+         keys are configured and then rename it on each drive",
+        .0.display()
+    )]
+    ListUnreadable(PathBuf),
+}
+
+/// Returns random bytes from the operating system.
+///
+/// # Errors
+///
+/// Fails if the operating system's random number generator does.
+pub fn random<const LEN: usize>() -> Result<[u8; LEN], DiscoveryError> {
+    let mut bytes = [0; LEN];
+    getrandom::fill(&mut bytes).map_err(|_| DiscoveryError::Randomness)?;
+    Ok(bytes)
 }

@@ -32,12 +32,13 @@ use types::{
     Timestamp, VersionId,
 };
 
-use crate::cluster::ResolvedConfig;
-use crate::drives::activation::{activate, readmit, rebuild_target};
-use crate::drives::discovery::{Topology, open_single_node};
-use crate::drives::drive_handle;
-use crate::drives::state_init::{rebuilding_drives, register_drives};
-use crate::drives::store_setup::open_store;
+use crate::activation::{activate, readmit, rebuild_target};
+use crate::discovery::open_single_node;
+use crate::drive_handle;
+use crate::resolved_config::ResolvedConfig;
+use crate::state_init::{rebuilding_drives, register_drives};
+use crate::store_setup::open_store;
+use crate::topology::Topology;
 
 /// The same wrapper as in the binary.
 #[cfg(test)]
@@ -46,7 +47,7 @@ static ALLOCATOR: server_host::allocator::ZeroizingAllocator<std::alloc::System>
     server_host::allocator::ZeroizingAllocator(std::alloc::System);
 
 /// Drives of the server.
-pub(crate) const DRIVES: usize = 4;
+pub const DRIVES: usize = 4;
 
 fn full_scan() -> Scan {
     Scan {
@@ -77,14 +78,15 @@ impl Environment for DevEnvironment {
 const ROUNDS_MAX: usize = 5;
 
 /// A node without its HTTP handlers.
-pub(crate) struct TestNode {
+pub struct TestNode {
     /// One erasure set of [`DRIVES`] drives.
-    pub(crate) topology: Arc<Topology>,
+    pub topology: Arc<Topology>,
     /// The cluster state, with one bucket.
-    pub(crate) cluster_state: Arc<ClusterState>,
+    pub cluster_state: Arc<ClusterState>,
     /// The store, which holds all leases.
-    pub(crate) store: Arc<Store>,
-    pub(crate) bucket: BucketId,
+    pub store: Arc<Store>,
+    /// The only bucket.
+    pub bucket: BucketId,
 }
 
 pub(crate) fn content(size: usize, seed: usize) -> Vec<u8> {
@@ -123,7 +125,7 @@ pub(crate) const SHARD_FILES: usize = 1 + PARTS.len() + 1;
 
 impl TestNode {
     /// Opens the drives below `dir`, formatting them on first use.
-    pub(crate) fn start(dir: &Path) -> LocalBoxFuture<'_, Self> {
+    pub fn start(dir: &Path) -> LocalBoxFuture<'_, Self> {
         Box::pin(async move { Self::start_with_limits(dir, Limits::default()).await })
     }
 
@@ -182,7 +184,7 @@ impl TestNode {
     }
 
     /// Stores an object in the test bucket.
-    pub(crate) fn put<'a>(
+    pub fn put<'a>(
         &'a self,
         name: &'a str,
         bytes: Vec<u8>,
@@ -279,7 +281,7 @@ impl TestNode {
 
     /// Stores the test objects concurrently. That needs fewer log batches, which leaves fewer bytes
     /// for the bit flip tests.
-    pub(crate) fn fill(&self) -> LocalBoxFuture<'_, ()> {
+    pub fn fill(&self) -> LocalBoxFuture<'_, ()> {
         Box::pin(async move {
             let objects = async {
                 self.put("again", content(900, 1), Versioning::Off).await;
@@ -334,7 +336,7 @@ impl TestNode {
     }
 
     /// Asserts that everything stored by [`Self::fill`] is intact. `context` labels failures.
-    pub(crate) fn check<'a>(&'a self, context: &'a str) -> LocalBoxFuture<'a, ()> {
+    pub fn check<'a>(&'a self, context: &'a str) -> LocalBoxFuture<'a, ()> {
         Box::pin(async move {
             for (seed, (name, size)) in OBJECTS.iter().enumerate() {
                 self.assert_content(context, name, &content(*size, seed))
@@ -496,7 +498,7 @@ impl TestNode {
     }
 
     /// Closes the node and unlocks its drives.
-    pub(crate) fn stop(self) -> LocalBoxFuture<'static, ()> {
+    pub fn stop(self) -> LocalBoxFuture<'static, ()> {
         Box::pin(async move {
             self.cluster_state.close().await;
             drop((self.store, self.cluster_state));
@@ -508,7 +510,7 @@ impl TestNode {
 
 /// Unlocks the drives for the next start, as process exit would. Tasks may still hold their
 /// handles.
-pub(crate) fn release(topology: &Topology) -> LocalBoxFuture<'_, ()> {
+pub fn release(topology: &Topology) -> LocalBoxFuture<'_, ()> {
     Box::pin(async move {
         for drive in topology
             .local_handles()

@@ -3,18 +3,51 @@
 use std::collections::BTreeSet;
 
 use layout::{DriveFacts, DriveRole, Edits, Facts, Layout, LayoutChange};
-use membership::NodeDriveStatus;
-use placement::{ConfiguredParity, NodeSpread, NodeSurvival, drives_per_node};
+use placement::{ConfiguredParity, NodeSpread, NodeSurvival, StorageClasses, drives_per_node};
+use serde::{Deserialize, Serialize};
 use server_config::DriveGroup;
 use types::{Geometry, NodeId, Slot};
-
-use crate::cluster::registry::Code;
-use crate::drives::discovery::Topology;
 
 /// Drives count as equal if the largest exceeds the smallest by no more than this.
 const EQUAL_CAPACITY_PERCENT: u64 = 10;
 /// The capacity of each drive in plans that do not depend on sizes.
 const NOMINAL_CAPACITY: u64 = 1 << 40;
+
+/// The width and default parity of a layout.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Code {
+    /// The drives in a row.
+    pub width: u8,
+    /// The parity shards of an object, unless a setting overrides them.
+    pub parity: u8,
+}
+
+impl Code {
+    /// Returns the code of a layout whose objects were given the parity `applied`. During a change of
+    /// width, that is the code with less parity.
+    pub fn of(layout: &Layout, applied: u8) -> Self {
+        let (width, parity) = match &layout.previous {
+            Some(previous) if previous.parity < layout.parity => (previous.width, previous.parity),
+            Some(_) => (layout.width, layout.parity),
+            None => (
+                layout.width,
+                layout.parity.max(applied.min(layout.width / 2)),
+            ),
+        };
+        Self { width, parity }
+    }
+
+    /// Returns the geometry of the standard storage class.
+    pub fn geometry(self, configured: ConfiguredParity) -> Geometry {
+        configured.classes(self.width, self.parity).standard
+    }
+
+    /// Fails if a configured parity is too high for this code.
+    pub fn check(self, configured: ConfiguredParity) -> Result<(), placement::Error> {
+        let standard = configured.standard.unwrap_or(self.parity.into());
+        StorageClasses::new(self.width.into(), Some(standard), configured.reduced).map(drop)
+    }
+}
 
 /// Returns the code with the default parity for rows of `width`.
 fn default_code(width: u8, spread: &NodeSpread) -> Code {
@@ -59,7 +92,7 @@ pub(crate) fn choose_code(groups: &[DriveGroup], configured: ConfiguredParity) -
 /// A layout without parity gets that width, because more drives would only make a loss more likely.
 /// If objects would still be lost with a node, a code that prevents this comes first, unless it has
 /// less parity or less space than the layout has now.
-pub(crate) fn codes_for_growth(
+pub fn codes_for_growth(
     layout: &Layout,
     width: u8,
     configured: ConfiguredParity,
@@ -125,32 +158,8 @@ fn widest_group(groups: &[DriveGroup], nodes: &[u64]) -> u8 {
     width.unwrap_or(first.width)
 }
 
-/// Returns the first layout.
-pub(crate) fn initial_layout(topology: &Topology, reports: &[NodeDriveStatus]) -> Layout {
-    let code = topology.registry().code;
-    let handles = topology.all_handles();
-    let layout = Layout::new(
-        code.width,
-        code.parity,
-        handles.iter().map(|handle| handle.node().as_u64()),
-    );
-    let capacities = Vec::from_iter(handles.iter().map(|handle| {
-        reports
-            .iter()
-            .find(|report| report.number == handle.number())
-            .map_or(0, |report| report.total)
-    }));
-    let is_one_group = topology.drive_groups().len() == 1;
-    spread_rows(
-        layout,
-        code.geometry(topology.parity),
-        capacities,
-        is_one_group,
-    )
-}
-
 /// Returns `layout` with rows that suit the nodes and the capacities of their drives.
-fn spread_rows(
+pub(crate) fn spread_rows(
     layout: Layout,
     geometry: Geometry,
     mut capacities: Vec<u64>,
@@ -231,7 +240,7 @@ fn plan_rows(layout: &Layout, facts: &Facts) -> Option<Layout> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::registry::tests::config;
+    use crate::registry::tests::config;
 
     #[test]
     fn unequal_drives_fill_in_proportion() {

@@ -1,6 +1,8 @@
 //! Manages a node's drives: discovers, formats, admits and reattaches them, and opens the cluster
 //! state and the store on them.
 //!
+//! Start reading at [`discovery`], which results in a [`topology::Topology`].
+//!
 //! "Commit rule N" in comments refers to `docs/internals/commit-protocol.md`.
 //!
 //! # Invariants
@@ -10,21 +12,29 @@
 //! - A drive that lost acknowledged writes counts toward quorum again only after a rebuild, unless
 //!   an operator accepts the loss.
 
-pub(crate) mod activation;
+pub mod activation;
 #[cfg(test)]
 mod bit_flip_tests;
+pub mod committed_parities;
 pub mod degraded;
+pub mod deployment_record;
+pub mod directories;
 pub mod discovery;
 pub mod drive_handle;
-#[cfg(test)]
-pub(crate) mod fixture;
-pub(crate) mod initial_layout;
-pub mod layout_view;
-pub(crate) mod offline_drive;
+pub mod error;
+#[cfg(any(test, feature = "fixture"))]
+pub mod fixture;
+pub mod initial_layout;
+pub mod minio_drive;
+pub mod offline_drive;
+pub mod parity_guard;
 pub mod reattach;
-pub mod rows;
+pub mod registry;
+pub mod resolved_config;
 pub mod sharing;
 pub mod state_init;
 pub mod status;
-pub(crate) mod store_setup;
-pub(crate) mod unreadable_index;
+pub mod store_setup;
+pub mod topology;
+pub mod tracer;
+pub mod unreadable_index;

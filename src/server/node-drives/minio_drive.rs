@@ -7,7 +7,7 @@ use std::path::{Component, Path, PathBuf};
 
 const MINIO_SYSTEM_DIR: &str = ".minio.sys";
 /// The directory of a MinIO drive in which Sarsen keeps its data.
-pub(crate) const DATA_DIR: &str = ".sarsen-data";
+pub const DATA_DIR: &str = ".sarsen-data";
 
 /// Checks that MinIO cannot delete `path`, which need not exist. Blocks on disk I/O.
 ///

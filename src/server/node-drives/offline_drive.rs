@@ -11,7 +11,7 @@ use drive::{
 use types::DataId;
 
 /// A [`Drive`] that fails every request with [`Error::Offline`].
-pub(crate) struct OfflineDrive {
+pub struct OfflineDrive {
     identity: Identity,
     reason: Arc<str>,
     peer_positions: Vec<(u16, u64)>,
@@ -19,7 +19,7 @@ pub(crate) struct OfflineDrive {
 
 impl OfflineDrive {
     /// Creates a drive that reports `reason` as the cause of being offline.
-    pub(crate) fn new(identity: Identity, reason: &str) -> Self {
+    pub fn new(identity: Identity, reason: &str) -> Self {
         Self {
             identity,
             reason: reason.into(),
@@ -29,7 +29,7 @@ impl OfflineDrive {
 
     /// Stands in for a drive that is not serving yet. Exposes only the log positions that it
     /// recorded for its peers.
-    pub(crate) fn placeholder_for(drive: &dyn Drive, reason: &str) -> Self {
+    pub fn placeholder_for(drive: &dyn Drive, reason: &str) -> Self {
         Self {
             peer_positions: drive.log_positions().1,
             ..Self::new(drive.identity(), reason)

@@ -21,15 +21,15 @@ use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{MissedTickBehavior, interval};
 use types::DriveId;
 
-use crate::drives::activation::propagate_admission;
-use crate::drives::degraded::{self, drives_needed};
-use crate::drives::discovery::{
-    DirPolicy, EMPTY_DIR, MOUNT_MISSING, Topology, check_outside_minio, has_lost_run, open_drive,
-    random, start_run,
-};
-use crate::drives::drive_handle::{DriveHandle, close, close_in_background, unidentified};
-use crate::drives::layout_view::LayoutView;
-use crate::drives::state_init::{drive_entry, is_quorum_member};
+use crate::activation::propagate_admission;
+use crate::degraded;
+use crate::degraded::drives_needed;
+use crate::discovery::{EMPTY_DIR, MOUNT_MISSING};
+use crate::drive_handle::{DriveHandle, close, close_in_background, open_drive, unidentified};
+use crate::error::random;
+use crate::minio_drive::check_outside_minio;
+use crate::state_init::{drive_entry, is_quorum_member};
+use crate::topology::{DirPolicy, LayoutView, Topology, has_lost_run, start_run};
 
 /// Interval between probes of a drive.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);

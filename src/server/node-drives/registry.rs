@@ -9,48 +9,52 @@
 mod arguments;
 mod edits;
 mod file;
+mod summary;
 #[cfg(test)]
 pub(crate) mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use layout::Layout;
-use placement::{ConfiguredParity, StorageClasses};
 use serde::{Deserialize, Serialize};
 use server_config::{Config, Endpoint, NodeAddress, Scheme};
-use types::{Geometry, NodeId};
+use types::NodeId;
 
-use crate::drives::initial_layout::choose_code;
+use crate::initial_layout::{Code, choose_code};
 
-pub(crate) use arguments::{Argument, Arguments, DriveName};
-pub(crate) use file::{LocalCopies, short_hash, write_initial_registry, write_registry};
+pub use arguments::{Argument, Arguments, DriveName};
+pub use file::write_initial_registry;
+pub(crate) use file::{LocalCopies, write_registry};
+pub use summary::{Summary, has_role};
 
+/// The node ID in a single-node deployment.
+pub const SINGLE_NODE_ID: u64 = 1;
 /// The node of the placeholder that keeps the number of a removed drive.
 pub(crate) const NO_NODE: NodeId = NodeId::new(0);
 
 /// The nodes and drives of a deployment.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Registry {
+pub struct Registry {
     /// The deployment ID. Empty until the drives are formatted.
-    pub(crate) deployment: String,
+    pub deployment: String,
     /// Incremented on each change. Zero until the registry is part of the cluster state.
-    pub(crate) revision: u64,
+    pub revision: u64,
     /// How often drives were added or removed.
-    pub(crate) edits: u64,
+    pub edits: u64,
     /// The last known address of each node. Empty for a single node with local paths.
     nodes: BTreeMap<u64, String>,
     /// The nodes whose last drive was removed.
-    pub(crate) removed_nodes: BTreeSet<u64>,
+    pub removed_nodes: BTreeSet<u64>,
     /// The node and path of each drive, by number. The path of a removed drive is cleared once no
     /// argument names it. Until then, it keeps the arguments from adding the drive again.
     drives: Vec<(u64, PathBuf)>,
-    pub(crate) removed_drives: BTreeSet<u16>,
+    /// The numbers that stay reserved for removed drives.
+    pub removed_drives: BTreeSet<u16>,
     /// Each drive that has not been removed is in one group. No group is empty.
-    pub(crate) groups: Vec<DriveGroup>,
+    pub groups: Vec<DriveGroup>,
     /// The code of the first layout, and later a copy of the current one. Startup needs it to decide
     /// which drives it may format, before it can read the layout.
-    pub(crate) code: Code,
+    pub code: Code,
 }
 
 /// Drives that were added together. MinIO's clients know them as a pool.
@@ -67,40 +71,6 @@ pub struct DriveGroup {
     pub is_argument: bool,
     /// Whether its spare drives are filled automatically, as soon as all of them are online.
     pub awaits_plan: bool,
-}
-
-/// The width and default parity of a layout.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Code {
-    pub(crate) width: u8,
-    pub(crate) parity: u8,
-}
-
-impl Code {
-    /// Returns the code of a layout whose objects were given the parity `applied`. During a change of
-    /// width, that is the code with less parity.
-    pub(crate) fn of(layout: &Layout, applied: u8) -> Self {
-        let (width, parity) = match &layout.previous {
-            Some(previous) if previous.parity < layout.parity => (previous.width, previous.parity),
-            Some(_) => (layout.width, layout.parity),
-            None => (
-                layout.width,
-                layout.parity.max(applied.min(layout.width / 2)),
-            ),
-        };
-        Self { width, parity }
-    }
-
-    /// Returns the geometry of the standard storage class.
-    pub(crate) fn geometry(self, configured: ConfiguredParity) -> Geometry {
-        configured.classes(self.width, self.parity).standard
-    }
-
-    /// Fails if a configured parity is too high for this code.
-    pub(crate) fn check(self, configured: ConfiguredParity) -> Result<(), placement::Error> {
-        let standard = configured.standard.unwrap_or(self.parity.into());
-        StorageClasses::new(self.width.into(), Some(standard), configured.reduced).map(drop)
-    }
 }
 
 impl Registry {
@@ -135,21 +105,24 @@ impl Registry {
         Ok(registry)
     }
 
-    pub(crate) fn parse(text: &str) -> Option<Self> {
+    /// Reverses [`Self::to_json`].
+    pub fn parse(text: &str) -> Option<Self> {
         serde_json::from_str(text).ok()
     }
 
-    pub(crate) fn to_json(&self) -> String {
+    /// Returns the form that the cluster state stores.
+    pub fn to_json(&self) -> String {
         serde_json::to_string(self).unwrap_or_default()
     }
 
     /// Orders registries from old to new. The edits come first, because a restored cluster state
     /// can reach the same revision without them.
-    pub(crate) fn version(&self) -> (u64, u64) {
+    pub fn version(&self) -> (u64, u64) {
         (self.edits, self.revision)
     }
 
-    pub(crate) fn supersedes(&self, other: &Self) -> bool {
+    /// Returns whether this is a newer registry of the same deployment.
+    pub fn supersedes(&self, other: &Self) -> bool {
         self.deployment == other.deployment && self.version() > other.version()
     }
 
@@ -168,7 +141,7 @@ impl Registry {
     }
 
     /// Returns all drives by number, with [`NO_NODE`] for removed ones.
-    pub(crate) fn endpoints(&self) -> Vec<Endpoint> {
+    pub fn endpoints(&self) -> Vec<Endpoint> {
         let endpoint = |(drive, (node, path)): (u16, &(u64, PathBuf))| Endpoint {
             node: if self.removed_drives.contains(&drive) {
                 NO_NODE
@@ -180,11 +153,13 @@ impl Registry {
         (0..).zip(&self.drives).map(endpoint).collect()
     }
 
-    pub(crate) fn path_of(&self, drive: u16) -> Option<&Path> {
+    /// Returns the path of a drive, which may have been removed.
+    pub fn path_of(&self, drive: u16) -> Option<&Path> {
         Some(&self.drives.get(usize::from(drive))?.1)
     }
 
-    pub(crate) fn set_path(&mut self, drive: u16, path: &Path) {
+    /// Changes the path of a known drive.
+    pub fn set_path(&mut self, drive: u16, path: &Path) {
         if let Some((_, known)) = self.drives.get_mut(usize::from(drive)) {
             path.clone_into(known);
         }
@@ -200,11 +175,12 @@ impl Registry {
     }
 
     /// Returns whether the deployment has more than one node, not counting removed ones.
-    pub(crate) fn has_multiple_nodes(&self) -> bool {
+    pub fn has_multiple_nodes(&self) -> bool {
         self.present_nodes().count() > 1
     }
 
-    pub(crate) fn addresses(&self, scheme: Scheme) -> BTreeMap<NodeId, NodeAddress> {
+    /// Returns the addresses of the nodes that have one and have not been removed.
+    pub fn addresses(&self, scheme: Scheme) -> BTreeMap<NodeId, NodeAddress> {
         let parse =
             |(node, address)| Some((NodeId::new(node), NodeAddress::parse(scheme, address)?));
         self.present_nodes().filter_map(parse).collect()
@@ -214,7 +190,8 @@ impl Registry {
         self.nodes.get(&node).filter(|it| !it.is_empty()).cloned()
     }
 
-    pub(crate) fn set_address(&mut self, node: u64, address: &str) {
+    /// Records a node's `host:port`.
+    pub fn set_address(&mut self, node: u64, address: &str) {
         self.nodes.insert(node, address.to_owned());
     }
 

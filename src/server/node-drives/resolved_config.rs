@@ -2,22 +2,24 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use server_config::{Config, Endpoint};
+use server_config::{Config, Endpoint, Scheme, Tls};
 use types::NodeId;
 
-use crate::cluster::growth::with_registered_address;
-use crate::cluster::registry::{Argument, Arguments, LocalCopies, Registry, configured_address};
-use crate::drives::discovery::{DiscoveryError, recorded_registry};
+use crate::deployment_record::recorded_registry;
+use crate::error::DiscoveryError;
+use crate::registry::{
+    Argument, Arguments, LocalCopies, Registry, SINGLE_NODE_ID, configured_address,
+};
 
 /// What a node knows about its deployment before it contacts any peer.
-pub(crate) struct Resolver {
+pub struct Resolver {
     original: Config,
     configured_id: NodeId,
     arguments: Arguments,
     /// The contents of the local directories in the arguments.
     copies: LocalCopies,
     /// The newest registry on this node.
-    pub(crate) stored: Option<Registry>,
+    pub stored: Option<Registry>,
 }
 
 impl Resolver {
@@ -28,7 +30,7 @@ impl Resolver {
     ///
     /// Fails if no registry is found and at least half of the drives time out. They might respond
     /// later, and the node would then start with wrong numbers.
-    pub(crate) fn load(original: &Config, configured_id: NodeId) -> Result<Self, DiscoveryError> {
+    pub fn load(original: &Config, configured_id: NodeId) -> Result<Self, DiscoveryError> {
         let arguments = Arguments::new(original, configured_id);
         let recorded = recorded_registry(original, arguments.local_paths());
         let deployment = recorded
@@ -75,7 +77,7 @@ impl Resolver {
     }
 
     /// Applies the stored registry, or else that of a new deployment.
-    pub(crate) fn resolve_locally(&self) -> Result<ResolvedConfig, DiscoveryError> {
+    pub fn resolve_locally(&self) -> Result<ResolvedConfig, DiscoveryError> {
         self.resolve(
             self.stored
                 .clone()
@@ -88,7 +90,7 @@ impl Resolver {
     /// # Errors
     ///
     /// Fails if the arguments give this node no registered drive.
-    pub(crate) fn resolve(&self, registry: Registry) -> Result<ResolvedConfig, DiscoveryError> {
+    pub fn resolve(&self, registry: Registry) -> Result<ResolvedConfig, DiscoveryError> {
         let original = with_registered_address(&self.original, &registry);
         let mut arguments = Arguments::new(&original, self.configured_id);
         let is_blank = self.copies.identities.is_empty();
@@ -136,14 +138,14 @@ impl Resolver {
     }
 
     /// Returns whether the stored registry has all drives of the arguments, under these names.
-    pub(crate) fn knows_all_drives(&self) -> bool {
+    pub fn knows_all_drives(&self) -> bool {
         self.stored
             .as_ref()
             .is_some_and(|stored| self.arguments.look_up(stored).1.is_empty())
     }
 
     /// Returns the addresses of the other nodes in the arguments.
-    pub(crate) fn peers(&self) -> Vec<String> {
+    pub fn peers(&self) -> Vec<String> {
         let addresses = self.original.nodes.values().map(ToString::to_string);
         addresses
             .filter(|address| *address != self.arguments.address)
@@ -161,20 +163,21 @@ pub struct ResolvedConfig {
     /// The configuration, with the registered nodes under their permanent numbers.
     pub config: Config,
     /// The registry at startup.
-    pub(crate) registry: Registry,
+    pub registry: Registry,
     /// Its drives by number, with the paths that the arguments have changed.
-    pub(crate) endpoints: Vec<Endpoint>,
-    pub(crate) arguments: Arguments,
+    pub endpoints: Vec<Endpoint>,
+    /// The drive arguments, and how they differ from the registry.
+    pub arguments: Arguments,
 }
 
 impl ResolvedConfig {
     /// Applies the registry that is stored on this node. Blocks.
-    pub(crate) fn load(original: &Config, configured_id: NodeId) -> Result<Self, DiscoveryError> {
+    pub fn load(original: &Config, configured_id: NodeId) -> Result<Self, DiscoveryError> {
         Resolver::load(original, configured_id)?.resolve_locally()
     }
 
     /// Returns the nodes of the first argument.
-    pub(crate) fn bootstrap_voters(&self) -> BTreeSet<NodeId> {
+    pub fn bootstrap_voters(&self) -> BTreeSet<NodeId> {
         let first = self.config.drive_groups.iter().take(1);
         first
             .flat_map(|group| &group.drives)
@@ -183,7 +186,7 @@ impl ResolvedConfig {
     }
 
     /// Returns the drives of each argument in rows of its width, for comparison between nodes.
-    pub(crate) fn canonical_arguments(&self) -> Vec<String> {
+    pub fn canonical_arguments(&self) -> Vec<String> {
         let scheme = self
             .config
             .nodes
@@ -204,12 +207,37 @@ impl ResolvedConfig {
     }
 }
 
-/// Returns the configured addresses of the selected nodes, separated by commas.
-pub(crate) fn format_addresses(
-    nodes: &BTreeMap<NodeId, String>,
-    selected: impl Fn(&NodeId) -> bool,
-) -> String {
-    let selected = nodes.iter().filter(|(node, _)| selected(node));
-    let addresses: Vec<&str> = selected.map(|(_, address)| address.as_str()).collect();
-    addresses.join(", ")
+/// Returns `config` as if its local paths were URLs of the first node, if that has gained peers.
+fn with_registered_address(config: &Config, registry: &Registry) -> Config {
+    let mut config = config.clone();
+    if config.nodes.is_empty() && registry.has_multiple_nodes() {
+        let scheme = match config.tls {
+            Tls::Plain => Scheme::Http,
+            _ => Scheme::Https,
+        };
+        config.nodes = registry.addresses(scheme);
+        config
+            .nodes
+            .retain(|node, _| node.as_u64() == SINGLE_NODE_ID);
+    }
+    config
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::registry::tests::{config, seeded};
+
+    #[test]
+    fn local_paths_get_the_first_address_only_while_there_are_peers() {
+        let cluster = seeded("http://{a...b}/d");
+        let addresses = |line, registry| {
+            let nodes = with_registered_address(&config(line), registry).nodes;
+            Vec::from_iter(nodes.values().map(ToString::to_string))
+        };
+        assert_eq!(addresses("/d", &cluster), ["a:1"]);
+        assert_eq!(addresses("http://x/d", &cluster), ["x:1"]);
+        let single = cluster.with_removed(&[1].into()).unwrap();
+        assert!(addresses("/d", &single).is_empty());
+    }
 }

@@ -33,7 +33,7 @@ pub struct SharedDisk {
     pub shards: usize,
 }
 
-pub(super) fn find_backing(drive: &LocalDrive, node: NodeId) -> DriveBacking {
+pub(crate) fn find_backing(drive: &LocalDrive, node: NodeId) -> DriveBacking {
     let names = |device| disk_names(device).into_iter().take(DISKS_MAX).collect();
     DriveBacking {
         host: boot_id().unwrap_or_else(|| node.as_u64().to_string()),

@@ -1,28 +1,21 @@
 //! Prepares the cluster state at startup: drive assignments, the root credential and leases.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use cluster_state::{
-    ClusterState, ClusterStateConfig, Command, CommandError, Credential, PositionedDrive,
-    ProposeError, State,
+    ClusterState, Command, CommandError, Credential, PositionedDrive, ProposeError, State,
 };
 use drive::{Drive, Identity, LocalDrive, RebuildState, Status};
 use futures_util::future::BoxFuture;
 use layout::Layout;
+use membership::NodeDriveStatus;
 use server_config::Config;
-use types::StartId;
 
-use crate::drives::degraded::{drives_needed, open_cluster_state, prepare_read_only};
-use crate::drives::discovery::{DiscoveryError, Topology, accept_stale_drive, random};
-use crate::drives::drive_handle::DriveHandle;
-use crate::drives::initial_layout::initial_layout;
-use crate::drives::status::drive_report;
-
-/// The node ID in a single-node deployment.
-pub const SINGLE_NODE_ID: u64 = 1;
-/// Time limit for Raft to start accepting proposals.
-const RAFT_READY_TIMEOUT: Duration = Duration::from_secs(10);
+use crate::drive_handle::DriveHandle;
+use crate::error::DiscoveryError;
+use crate::initial_layout::spread_rows;
+use crate::status::drive_report;
+use crate::topology::{Topology, accept_stale_drive};
 
 /// An error in opening the cluster state or matching it to the drives.
 #[derive(Debug, thiserror::Error)]
@@ -73,112 +66,8 @@ pub enum StateInitError {
     Discovery(#[from] DiscoveryError),
 }
 
-/// The cluster state of a single node, ready for serving.
-pub(crate) struct InitializedState {
-    /// The open cluster state.
-    pub(crate) cluster_state: Arc<ClusterState>,
-    /// The ID of this process, which holds all leases.
-    pub(crate) start: StartId,
-    /// The root credential, if this start generated it.
-    pub(crate) generated_root: Option<Credential>,
-    /// The root credential before this start.
-    pub(crate) previous_root: Option<Credential>,
-}
-
-/// Opens and prepares the cluster state of a single-node deployment.
-///
-/// # Errors
-///
-/// Fails if the cluster state cannot be opened or updated, or does not match the drives.
-pub(crate) fn init_single_node<'a>(
-    config: &'a Config,
-    topology: &'a Topology,
-) -> BoxFuture<'a, Result<InitializedState, StateInitError>> {
-    Box::pin(async move {
-        // Opening would wait for the drive to discard the damage, which a single drive never does.
-        if let [drive] = &topology.drives()[..]
-            && !cluster_state::can_read_records(drive.as_ref()).await
-            && let Err(drive::Error::Corrupt(_)) = drive.meta_scan(bytes::Bytes::new()).await
-        {
-            return Err(StateInitError::StateDamaged);
-        }
-        let settings = ClusterStateConfig {
-            position_store: topology.position_store(),
-            ..ClusterStateConfig::single_node(
-                topology.drives(),
-                topology.cipher.clone(),
-                SINGLE_NODE_ID,
-            )
-        };
-        let cluster_state = open_cluster_state(topology, settings.clone()).await?;
-        match prepare(config, topology, Arc::clone(&cluster_state)).await {
-            // Drives that opened may still fail at their first write.
-            Err(_) if !cluster_state.is_detached() && drives_needed(topology) > 0 => {
-                cluster_state.close().await;
-                prepare(
-                    config,
-                    topology,
-                    open_cluster_state(topology, settings).await?,
-                )
-                .await
-            }
-            result => result,
-        }
-    })
-}
-
-/// Admits drives, applies the root credential and takes all leases, unless the state is read-only.
-async fn prepare(
-    config: &Config,
-    topology: &Topology,
-    cluster_state: Arc<ClusterState>,
-) -> Result<InitializedState, StateInitError> {
-    while let Err(error) = cluster_state.wait_ready(RAFT_READY_TIMEOUT).await {
-        if cluster_state.is_stalled() || !cluster_state.voters().eq(&[SINGLE_NODE_ID].into()) {
-            return Err(error.into());
-        }
-        tracing::warn!("waiting for the drives to store the cluster state");
-    }
-    let previous_root = cluster_state.logged_state().root;
-    let start = StartId::new(u64::from_be_bytes(random()?));
-    let mut generated_root = None;
-    if cluster_state.is_read_only() {
-        prepare_read_only(&cluster_state, topology)?;
-    } else {
-        register_drives(&cluster_state, topology).await?;
-        generated_root = establish_root(config, &cluster_state).await?;
-        let grant = Command::GrantAllSlots {
-            node: SINGLE_NODE_ID,
-            incarnation: start.as_u64(),
-        };
-        cluster_state.propose(grant).await?;
-    }
-    Ok(InitializedState {
-        cluster_state,
-        start,
-        generated_root,
-        previous_root,
-    })
-}
-
-/// Adds the likely cause and remedy to an error from opening the cluster state.
-pub(crate) fn explain_open_error(
-    topology: &Topology,
-    error: cluster_state::Error,
-) -> StateInitError {
-    match error {
-        cluster_state::Error::WrongSecret => {
-            StateInitError::SecretMismatch(topology.secret_location.to_string())
-        }
-        cluster_state::Error::TooFewDrives if most_drives_rebuilding(topology) => {
-            StateInitError::StaleDrives
-        }
-        error => error.into(),
-    }
-}
-
 /// Returns whether most local drives are rebuilding, so that the local replica cannot be trusted.
-pub(crate) fn most_drives_rebuilding(topology: &Topology) -> bool {
+pub fn most_drives_rebuilding(topology: &Topology) -> bool {
     let drives = topology.state_drives();
     2 * drives
         .iter()
@@ -188,43 +77,45 @@ pub(crate) fn most_drives_rebuilding(topology: &Topology) -> bool {
 }
 
 /// Initializes a new deployment, or admits drives that need a rebuild.
-pub(crate) async fn register_drives(
-    cluster_state: &ClusterState,
-    topology: &Topology,
-) -> Result<(), StateInitError> {
-    let state = cluster_state.view();
-    if state.deployment.is_empty() {
-        // Only a running deployment revises its registry. These drives are spares, without its state.
-        if topology.registry().revision > 0 {
-            return Err(cluster_state::Error::TooFewDrives.into());
+pub fn register_drives<'a>(
+    cluster_state: &'a ClusterState,
+    topology: &'a Topology,
+) -> BoxFuture<'a, Result<(), StateInitError>> {
+    Box::pin(async move {
+        let state = cluster_state.view();
+        if state.deployment.is_empty() {
+            // Only a running deployment revises its registry. These drives are spares, without its state.
+            if topology.registry().revision > 0 {
+                return Err(cluster_state::Error::TooFewDrives.into());
+            }
+            let drives = topology.open_drives();
+            let reports: Vec<_> = topology
+                .local_handles()
+                .map(|handle| drive_report(handle))
+                .collect();
+            cluster_state
+                .set_initial_format_level(&Default::default())
+                .await?;
+            cluster_state
+                .propose(Command::Bootstrap {
+                    deployment: topology.deployment.to_string(),
+                    drives: drives
+                        .iter()
+                        .map(|drive| drive_entry(&drive.identity()))
+                        .collect(),
+                    layout: Box::new(initial_layout(topology, &reports)),
+                })
+                .await?;
+            // These remain from an interrupted first start. No data exists, so they need no rebuild.
+            for drive in rebuilding_drives(topology) {
+                drive.set_rebuild_state(RebuildState::InSync).await?;
+            }
+            return Ok(());
         }
-        let drives = topology.open_drives();
-        let reports: Vec<_> = topology
-            .local_handles()
-            .map(|handle| drive_report(handle))
-            .collect();
-        cluster_state
-            .set_initial_format_level(&Default::default())
-            .await?;
-        cluster_state
-            .propose(Command::Bootstrap {
-                deployment: topology.deployment.to_string(),
-                drives: drives
-                    .iter()
-                    .map(|drive| drive_entry(&drive.identity()))
-                    .collect(),
-                layout: Box::new(initial_layout(topology, &reports)),
-            })
-            .await?;
-        // These remain from an interrupted first start. No data exists, so they need no rebuild.
-        for drive in rebuilding_drives(topology) {
-            drive.set_rebuild_state(RebuildState::InSync).await?;
-        }
-        return Ok(());
-    }
-    check_rows(&state, topology)?;
-    admit(cluster_state, topology).await?;
-    Ok(())
+        check_rows(&state, topology)?;
+        admit(cluster_state, topology).await?;
+        Ok(())
+    })
 }
 
 /// Checks the drives against the layout.
@@ -233,7 +124,7 @@ pub(crate) async fn register_drives(
 ///
 /// Fails if they were numbered without a registry and differently, or if a single node has only
 /// replacements for the drives of a row.
-pub(crate) fn check_rows(state: &State, topology: &Topology) -> Result<(), StateInitError> {
+pub fn check_rows(state: &State, topology: &Topology) -> Result<(), StateInitError> {
     let layout: &Layout = &state.layout;
     let is_misnumbered = |handle: &Arc<DriveHandle>| {
         layout
@@ -271,7 +162,7 @@ pub(crate) fn check_rows(state: &State, topology: &Topology) -> Result<(), State
 ///
 /// Fails if none of its drives is the assigned one, and one has a successor whose rebuild is
 /// complete. Before that, or after `--accept-stale-drives`, its shards may still be needed.
-pub(crate) fn check_not_replaced(state: &State, topology: &Topology) -> Result<(), StateInitError> {
+pub fn check_not_replaced(state: &State, topology: &Topology) -> Result<(), StateInitError> {
     let has_successor = |drive: &&Arc<LocalDrive>| {
         let assigned = state.assignments.get(&drive.identity().number);
         // A new drive has no fence, and one that the state has lost has a later one.
@@ -329,7 +220,7 @@ fn matching_assignment<'s>(
 }
 
 /// Returns whether an operator accepted this drive with `--accept-stale-drives`.
-pub(crate) fn is_accepted_stale(state: &State, identity: &Identity) -> bool {
+pub fn is_accepted_stale(state: &State, identity: &Identity) -> bool {
     matching_assignment(state, identity).is_some_and(|assigned| assigned.accept_stale)
 }
 
@@ -373,7 +264,7 @@ async fn activate_accepted_drives(
 /// # Errors
 ///
 /// Fails if the drives cannot be admitted safely, or the cluster state cannot be updated.
-pub(crate) fn admit<'a>(
+pub fn admit<'a>(
     cluster_state: &'a ClusterState,
     topology: &'a Topology,
 ) -> BoxFuture<'a, Result<Vec<Arc<DriveHandle>>, StateInitError>> {
@@ -417,7 +308,7 @@ pub(crate) fn is_quorum_member(state: &State, drive: &LocalDrive) -> bool {
 }
 
 /// Returns the local drives that are being rebuilt.
-pub(crate) fn rebuilding_drives(topology: &Topology) -> Vec<Arc<LocalDrive>> {
+pub fn rebuilding_drives(topology: &Topology) -> Vec<Arc<LocalDrive>> {
     let mut local = topology.open_drives();
     local.retain(|drive| drive.status() == Status::Rebuilding);
     local
@@ -445,7 +336,7 @@ pub fn configured_root(config: &Config) -> Option<Credential> {
 /// # Errors
 ///
 /// Fails if a credential cannot be generated, or the cluster state cannot be updated.
-pub(crate) fn establish_root<'a>(
+pub fn establish_root<'a>(
     config: &'a Config,
     cluster_state: &'a ClusterState,
 ) -> BoxFuture<'a, Result<Option<Credential>, StateInitError>> {
@@ -468,4 +359,28 @@ pub(crate) fn establish_root<'a>(
         cluster_state.propose(command).await?;
         Ok(Some(generated))
     })
+}
+
+/// Returns the first layout.
+pub fn initial_layout(topology: &Topology, reports: &[NodeDriveStatus]) -> Layout {
+    let code = topology.registry().code;
+    let handles = topology.all_handles();
+    let layout = Layout::new(
+        code.width,
+        code.parity,
+        handles.iter().map(|handle| handle.node().as_u64()),
+    );
+    let capacities = Vec::from_iter(handles.iter().map(|handle| {
+        reports
+            .iter()
+            .find(|report| report.number == handle.number())
+            .map_or(0, |report| report.total)
+    }));
+    let is_one_group = topology.drive_groups().len() == 1;
+    spread_rows(
+        layout,
+        code.geometry(topology.parity),
+        capacities,
+        is_one_group,
+    )
 }

@@ -3,7 +3,7 @@
 use drive::{Drive, Stats, Status};
 use membership::NodeDriveStatus;
 
-use crate::drives::drive_handle::{DriveHandle, is_online};
+use crate::drive_handle::{DriveHandle, is_online};
 
 /// Reported states in which a drive counts toward quorum.
 const QUORUM_STATES: [&str; 3] = ["online", "full", "read-only"];
@@ -11,7 +11,7 @@ const QUORUM_STATES: [&str; 3] = ["online", "full", "read-only"];
 const REASON_LEN_MAX: usize = 160;
 
 /// Returns whether a drive counts toward quorum, according to its node.
-pub(crate) fn counts_toward_quorum(drive: &NodeDriveStatus) -> bool {
+pub fn counts_toward_quorum(drive: &NodeDriveStatus) -> bool {
     QUORUM_STATES.contains(&drive.state.as_str())
 }
 

@@ -5,22 +5,22 @@ use std::time::Duration;
 
 use cluster_state::ClusterState;
 use drive::Drive;
+use health::drives_to_read;
 use layout::Layout;
 use placement::{ConfiguredParity, drives_per_node};
 use store::{Store, StoreConfig, StoreServices};
 use types::{Epoch, NodeId};
 
-use crate::cluster::registry::Code;
-use crate::drives::discovery::Topology;
-use crate::drives::drive_handle::DriveHandle;
-use crate::drives::rows::drives_to_read;
+use crate::drive_handle::DriveHandle;
+use crate::initial_layout::Code;
 use crate::parity_guard::{guard_parity, stored_settings, unconfirmed_settings};
+use crate::topology::Topology;
 
 /// The longest even network partition during which listings stay linearizable.
 const PRESUMED_LISTING_DELAY: Duration = Duration::from_secs(15);
 
 /// Opens the store with the current layout. It holds no leases yet.
-pub(crate) fn open_store(
+pub fn open_store(
     topology: &Topology,
     cluster_state: &ClusterState,
     services: StoreServices,

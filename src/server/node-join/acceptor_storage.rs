@@ -11,7 +11,7 @@ use quorum::bootstrap::Acceptor;
 use rpc::JoinKey;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::messages::{BootstrapDecision, WireBallot};
+use crate::messages::{BootstrapDecision, WireBallot};
 
 /// The record name that is bound to the ciphertext.
 const RECORD_NAME: &[u8] = b"sarsen.bootstrap";

@@ -6,15 +6,15 @@ use std::time::Duration;
 
 use cluster_state::{ClusterState, State};
 use drive::Drive;
+use node_drives::drive_handle::DriveHandle;
+use node_drives::topology::Topology;
 use rpc::{Admission, Peers, RpcServer};
 use store::Store;
 use support::next_tick;
 use tokio::time::{Instant, timeout_at};
 use types::{DriveId, Epoch};
 
-use crate::cluster::handle::StatusPublisher;
-use crate::drives::discovery::Topology;
-use crate::drives::drive_handle::DriveHandle;
+use crate::handle::StatusPublisher;
 
 /// Offline reason for a healthy local drive that has been replaced.
 const REPLACED_REASON: &str =

@@ -7,10 +7,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_state::{CaPhase, CaVersion, Credential};
+use cluster_state::CaPhase;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
+use node_drives::topology::Topology;
 use proto::Message;
 use proto::bootstrap::NodeCaResponse;
 use rpc::{JOIN_ALPN, JoinError, Peers, Probe};
@@ -18,11 +19,9 @@ use support::tick;
 use tokio::time::{Instant, sleep};
 use types::NodeId;
 
-use crate::cluster::PeerAcceptor;
-use crate::cluster::join_log::{JoinCaller, JoinLog};
-use crate::cluster::messages::BootstrapRequest;
-use crate::cluster::node_ca::CaManager;
-use crate::drives::discovery::Topology;
+use crate::messages::BootstrapRequest;
+use crate::node_ca::CaManager;
+use crate::peer_acceptor::PeerAcceptor;
 
 /// How long unresponsive peers may delay a start.
 const STARTUP_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -31,22 +30,6 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(1);
 const FETCH_TIMEOUT: Duration = Duration::from_secs(5);
 const FETCH_RETRY_INTERVAL: Duration = Duration::from_secs(3);
 const WARNING_INTERVAL: Duration = Duration::from_secs(60);
-
-/// Returns the encoded response to [`BootstrapRequest::GetNodeCa`] for an authenticated caller.
-/// `root` is the current root credential, if the caller has proved it.
-pub(crate) fn export_ca(
-    known: CaVersion,
-    ca: Option<&CaManager>,
-    root: Option<Credential>,
-    caller: &JoinCaller,
-    log: &JoinLog,
-) -> Vec<u8> {
-    let response = ca.zip(root).and_then(|(ca, root)| ca.export(known, root));
-    if response.is_some() {
-        log.record_ca_release(caller);
-    }
-    response.unwrap_or_default().encode_to_vec()
-}
 
 /// Keeps this node's CA compatible with that of its peers.
 pub(crate) struct CaSync {

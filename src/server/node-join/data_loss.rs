@@ -1,7 +1,8 @@
 //! Lists what a recovery command would drop, and asks the operator before it does.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::{self, IsTerminal, Write};
+use std::io;
+use std::io::{IsTerminal, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -10,11 +11,12 @@ use drive::{
     DamagePolicy, Drive, DriveFormat, KeySpace, LocalDrive, Options, RecordKey, Scan,
     VersionSelector,
 };
+use node_drives::discovery::DriveDiscovery;
+use node_drives::error::SecretError;
+use node_drives::topology::Topology;
 use server_config::LossConsent;
 use tokio::task::block_in_place;
 use types::RecordKind;
-
-use crate::drives::discovery::{DriveDiscovery, SecretError, Topology};
 
 /// Records per page when scanning for objects without a bucket.
 const SCAN_PAGE_LEN: usize = 256;

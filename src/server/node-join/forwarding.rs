@@ -11,7 +11,7 @@ use store::{ForwardError, ForwardFuture, ForwardTransport};
 use tokio::sync::watch;
 use types::{NodeId, Slot};
 
-use crate::cluster::relay::Relay;
+use crate::relay::Relay;
 
 /// Looks up leaseholders in the cluster state and sends them forwarded requests.
 pub(crate) struct LeaseRouter {

@@ -8,6 +8,10 @@ use std::time::Duration;
 use cluster_state::{ClusterState, FormatLevel};
 use futures_util::future::BoxFuture;
 use membership::{Membership, NodeHealStatus, NodeStatus};
+use node_drives::registry::Summary;
+use node_drives::resolved_config::ResolvedConfig;
+use node_drives::status::drive_report;
+use node_drives::topology::Topology;
 use placement::LeaseholderId;
 use rpc::{Peers, RpcServer};
 use server_http::client_load::ClientLoad;
@@ -15,11 +19,7 @@ use support::next_tick;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
-use crate::cluster::ResolvedConfig;
-use crate::cluster::argument_sync::Summary;
-use crate::cluster::node_ca::CaManager;
-use crate::drives::discovery::Topology;
-use crate::drives::status::drive_report;
+use crate::node_ca::CaManager;
 
 /// Interval for publishing this node's status.
 const PUBLISH_INTERVAL: Duration = Duration::from_secs(1);

@@ -8,15 +8,13 @@ use drive::RebuildState;
 use futures_util::TryFutureExt;
 use layout::Layout;
 use membership::{Membership, NodeDriveStatus};
+use node_drives::state_init::{StateInitError, initial_layout, rebuilding_drives};
+use node_drives::status::counts_toward_quorum;
+use node_drives::topology::Topology;
 use tokio::time::{Instant, sleep};
 use types::NodeId;
 
-use crate::cluster::resolved_config::format_addresses;
-use crate::cluster::startup::WaitLogTimer;
-use crate::drives::discovery::Topology;
-use crate::drives::initial_layout::initial_layout;
-use crate::drives::state_init::{StateInitError, rebuilding_drives};
-use crate::drives::status::counts_toward_quorum;
+use crate::waiting::{WaitLogTimer, format_addresses};
 
 /// How long a new deployment waits for all of its drives. Late ones are admitted afterwards.
 const LATE_DRIVE_TIMEOUT: Duration = Duration::from_secs(8);

@@ -1,17 +1,15 @@
 //! Logs and audits each request for the cluster secret (`docs/internals/security.md`).
 
 use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
-use rpc::JoinKey;
-use serde_json::json;
-use server_telemetry::request_log::audit::{Audit, AuditEvent};
-use tokio::sync::mpsc;
+use rpc::{JoinError, JoinKey};
 use tokio::time::Instant;
 
-/// Audit records that can wait for the end of this node's startup.
-const PENDING_RECORDS_MAX: usize = 1024;
 /// How often the same denial is recorded. A waiting node retries several times a second.
 const DENIAL_REPEAT_INTERVAL: Duration = Duration::from_secs(60);
 /// Denials that are remembered. Further ones are recorded every time.
@@ -33,30 +31,39 @@ pub(crate) enum Denial {
 }
 
 /// The authenticated sender of a join request.
-pub(crate) struct JoinCaller {
+pub struct JoinCaller {
     /// The source address of the connection.
-    pub(crate) ip: String,
+    pub ip: String,
     /// The key that it authenticated with.
-    pub(crate) key: JoinKey,
+    pub key: JoinKey,
 }
 
 /// A request's source IP, claimed address and reason for denial, which is `None` if shares were sent.
 type RequestKind = (String, String, Option<Denial>);
 
-/// Records requests for the cluster secret, including those before the audit log is open.
+/// The node's audit log, and its throttle for failed authentications.
+pub trait JoinMonitor: Send + Sync {
+    /// Waits for the delay that earlier failures from this address have caused.
+    fn delay_handshake(&self, from: IpAddr) -> BoxFuture<'_, ()>;
+
+    /// Counts a failed handshake.
+    fn record_failure(&self, from: IpAddr, error: &JoinError);
+
+    /// Records the event `name` for a caller that claims to be the node at `node`.
+    fn audit(&self, name: &'static str, caller: &JoinCaller, node: &str, error: Option<String>);
+}
+
+/// Records requests for the cluster secret.
 pub(crate) struct JoinLog {
-    sender: mpsc::Sender<AuditEvent>,
-    receiver: Mutex<Option<mpsc::Receiver<AuditEvent>>>,
+    pub(crate) monitor: Arc<dyn JoinMonitor>,
     /// When each kind of request was last recorded.
     recent_denials: Mutex<HashMap<RequestKind, Instant>>,
 }
 
 impl JoinLog {
-    pub(crate) fn new() -> Self {
-        let (sender, receiver) = mpsc::channel(PENDING_RECORDS_MAX);
+    pub(crate) fn new(monitor: Arc<dyn JoinMonitor>) -> Self {
         Self {
-            sender,
-            receiver: Mutex::new(Some(receiver)),
+            monitor,
             recent_denials: Mutex::default(),
         }
     }
@@ -65,7 +72,7 @@ impl JoinLog {
     pub(crate) fn record_release(&self, caller: &JoinCaller, node: &str) {
         let from = caller.ip.as_str();
         tracing::warn!(node, from, "sending the cluster secret to a joining node");
-        self.enqueue("ClusterSecretSent", caller, node, None);
+        self.monitor.audit("ClusterSecretSent", caller, node, None);
     }
 
     /// Records that this node's shares of the secret are being sent to the configured node at `node`.
@@ -77,7 +84,8 @@ impl JoinLog {
                 from,
                 "sending shares of the cluster secret to a node that lacks it"
             );
-            self.enqueue("ClusterSecretSharesSent", caller, node, None);
+            self.monitor
+                .audit("ClusterSecretSharesSent", caller, node, None);
         }
     }
 
@@ -87,7 +95,7 @@ impl JoinLog {
             from = caller.ip,
             "sending the node CA to a node that lacks it"
         );
-        self.enqueue("NodeCaSent", caller, &caller.ip, None);
+        self.monitor.audit("NodeCaSent", caller, &caller.ip, None);
     }
 
     /// Records a denial for a caller that claims to be the node at `node`.
@@ -104,7 +112,8 @@ impl JoinLog {
             reason,
             "denied a request for the cluster secret"
         );
-        self.enqueue("ClusterSecretDenied", caller, &node, Some(reason));
+        self.monitor
+            .audit("ClusterSecretDenied", caller, &node, Some(reason));
     }
 
     fn is_repeated(&self, denial: (String, String, Option<Denial>)) -> bool {
@@ -115,27 +124,5 @@ impl JoinLog {
             recent.insert(denial, Instant::now());
         }
         is_repeated
-    }
-
-    fn enqueue(&self, name: &'static str, caller: &JoinCaller, node: &str, error: Option<String>) {
-        let tags = json!({ "node": node });
-        let event = AuditEvent::new(name, &caller.ip, &caller.key, tags, error);
-        if self.sender.try_send(event).is_err() {
-            tracing::error!(
-                event = name,
-                node,
-                "dropped an audit record: the queue is full"
-            );
-        }
-    }
-
-    /// Writes the records to the audit log. The first call never returns.
-    pub(crate) async fn forward_to(&self, audit: &Audit) {
-        let Some(mut receiver) = self.receiver.lock().take() else {
-            return;
-        };
-        while let Some(event) = receiver.recv().await {
-            audit.record_event(&event);
-        }
     }
 }

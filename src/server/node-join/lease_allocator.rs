@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use cluster_state::State;
 use membership::{Membership, NodeStatus};
+use node_drives::topology::Topology;
 use placement::LeaseholderId;
 use types::NodeId;
 
-use crate::cluster::handle::StatusPublisher;
-use crate::drives::discovery::Topology;
+use crate::handle::StatusPublisher;
 
 /// A node that exceeds both this staleness and [`LAG_ENTRIES_MAX`] gets no leases, because it would
 /// see neither them nor new buckets.

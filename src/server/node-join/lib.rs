@@ -1,7 +1,7 @@
-//! Makes a node part of its deployment: bootstrap, joining, the registry, forced recovery and the
+//! Makes a node part of its deployment: bootstrap, joining, the node CA, forced recovery and the
 //! services that nodes provide to each other.
 //!
-//! Start reading at [`start_node`].
+//! Start reading at [`join_deployment`].
 //!
 //! "Commit rule N" in comments refers to `docs/internals/commit-protocol.md`.
 //!
@@ -13,44 +13,39 @@
 
 mod acceptor_storage;
 mod admitted_drives;
-mod argument_sync;
 mod bootstrapper;
 mod ca_sync;
-mod context;
 mod data_loss;
-mod event_spool;
+mod error;
 mod forwarding;
-mod growth;
 mod handle;
-pub mod initial_buckets;
 mod initial_drives;
 mod join_log;
-
 mod lease_allocator;
 mod local_drives;
 mod messages;
-pub mod node_ca;
+mod node_ca;
+mod own_address;
 mod peer_acceptor;
 pub mod recovery;
-pub(crate) mod registry;
-mod registry_admin;
 mod registry_sync;
 mod relay;
-mod resolved_config;
-pub mod root_key;
+mod root_key;
+mod secret_update;
 mod services;
 mod share_exchange;
 mod single_node;
 mod startup;
+mod waiting;
 
-pub use argument_sync::follow_arguments;
-pub use context::StartupContext;
+pub use error::ClusterError;
 pub use handle::{ClusterHandle, ServingStatus};
-pub use peer_acceptor::{PeerAcceptor, audit_joins};
-pub use registry::DriveGroup;
-pub use registry_admin::{
-    RegistryError, add_endpoints, is_group_drained, is_safe_to_unplug, pinned_drives, remove_drives,
-};
-pub use resolved_config::ResolvedConfig;
-pub(crate) use services::RaftRpcClient;
-pub use startup::{ClusterError, StartedNode, check_drives, start_node};
+pub use join_log::{JoinCaller, JoinMonitor};
+pub use node_ca::CaManager;
+pub use own_address::is_local;
+pub use peer_acceptor::PeerAcceptor;
+pub use registry_sync::commit_registry;
+pub use root_key::RootKey;
+pub use secret_update::SecretUpdate;
+pub use startup::{JoinContext, JoinedNode, StoreOpener, check_drives, join_deployment};
+pub use waiting::poll_briefly;

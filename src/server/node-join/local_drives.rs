@@ -8,30 +8,21 @@ use std::time::Duration;
 use cluster_state::{ClusterState, State};
 use drive::{Drive, Status};
 use layout::{DriveRole, Layout};
+use node_drives::drive_handle::{DriveHandle, REMOVED_REASON, close_in_background};
+use node_drives::registry::Registry;
+use node_drives::topology::{Topology, update_secret_copies};
 use rpc::RpcServer;
 use server_host::shutdown::ServiceControl;
 use store::Store;
 use support::next_tick;
-use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep, timeout_at};
 use types::DriveId;
 
-use crate::cluster::registry::Registry;
-use crate::cluster::registry_sync::{REMOVAL_DELAY, commit_registry, next_registry};
-use crate::cluster::startup::export_drive;
-use crate::drives::discovery::{Topology, update_secret_copies};
-use crate::drives::drive_handle::{DriveHandle, REMOVED_REASON, close_in_background};
+use crate::registry_sync::{REMOVAL_DELAY, commit_registry, next_registry, persist_registry};
+use crate::services::export_drive;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const RETRY_INTERVAL: Duration = Duration::from_secs(20);
-
-/// Calls [`Topology::store_registry`] on a blocking thread.
-pub(crate) async fn persist_registry(topology: &Arc<Topology>, registry: &Registry) -> bool {
-    let (topology, registry) = (Arc::clone(topology), registry.clone());
-    spawn_blocking(move || topology.store_registry(&registry))
-        .await
-        .unwrap_or(false)
-}
 
 /// Returns whether a drive is drained or lost, and no slot needs it.
 fn is_vacated(layout: &Layout, drive: u16) -> bool {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_state::{CaVersion, NodeCa};
+use node_drives::minio_drive::DATA_DIR;
 use proto::{
     Convert, Empty, Message, bootstrap as pb, convert_enum, convert_oneof, convert_struct,
 };
@@ -14,8 +15,7 @@ use quorum::bootstrap;
 use serde::{Deserialize, Serialize};
 use types::{DeploymentId, NodeId};
 
-use crate::cluster::join_log::Denial;
-use crate::drives::discovery::DATA_DIR;
+use crate::join_log::Denial;
 
 /// The value that the nodes of a new deployment agree on. Not `Debug`, because it holds the secret.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]

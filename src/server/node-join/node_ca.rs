@@ -13,6 +13,8 @@ use cluster_state::{
 };
 use drive::{Drive, MetaWrite};
 use futures_util::future::join_all;
+use node_drives::drive_handle::{DriveHandle, is_online};
+use node_drives::topology::{AdoptionStep, Topology};
 use parking_lot::Mutex;
 use proto::bootstrap::NodeCaResponse;
 use rpc::{CertificateAuthority, Credentials};
@@ -21,9 +23,7 @@ use tokio::task::spawn_blocking;
 use tokio::time::{timeout, timeout_at};
 use types::DriveId;
 
-use crate::drives::discovery::Topology;
-use crate::drives::drive_handle::{DriveHandle, is_online};
-use crate::secret_update::{AdoptionStep, SecretUpdate};
+use crate::secret_update::SecretUpdate;
 
 /// The name of the copy in a drive's metadata store.
 const RECORD_NAME: &[u8] = b"node-ca";
@@ -32,10 +32,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Holds the newest CA that this node knows, and the TLS credentials that follow from it.
 pub struct CaManager {
-    pub(super) topology: Arc<Topology>,
+    pub(crate) topology: Arc<Topology>,
     credentials: Credentials,
     /// The version that was on the drives at startup.
-    pub(crate) loaded: CaVersion,
+    pub loaded: CaVersion,
     state: Mutex<CaState>,
 }
 
@@ -302,7 +302,7 @@ impl CaManager {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::drives::fixture::TestNode;
+    use node_drives::fixture::TestNode;
 
     #[tokio::test(flavor = "multi_thread")]
     async fn version_is_not_applied_until_a_drive_has_stored_it() {

@@ -1,43 +1,29 @@
 //! Accepts join handshakes and RPC connections from other nodes.
 
 use std::io;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
 
 use admission::Connection;
-use cluster_state::Credential;
-use futures_util::future::{BoxFuture, OptionFuture};
+use cluster_state::{CaVersion, Credential};
+use futures_util::future::OptionFuture;
+use node_drives::error::random;
+use node_drives::resolved_config::ResolvedConfig;
 use parking_lot::Mutex;
+use proto::Message;
 use rpc::{JOIN_ALPN, JoinError, JoinKey, MismatchLogger, NODE_ALPN, Peers, RpcServer};
 use rustls::ServerConfig;
 use server_http::listen::{AlpnHandler, ConnectionFuture};
-use server_telemetry::request_log::{AuthFailures, RequestSinks, peer_address};
 use tokio_rustls::server::TlsStream;
 use types::{NodeId, StartId};
 
-use crate::cluster::bootstrapper::Bootstrapper;
-use crate::cluster::ca_sync::export_ca;
-use crate::cluster::join_log::{JoinCaller, JoinLog};
-
-use crate::cluster::messages::{BootstrapDecision, BootstrapRequest, JoinResponse};
-use crate::cluster::node_ca::CaManager;
-use crate::cluster::root_key::RootKey;
-use crate::cluster::{ClusterError, ResolvedConfig};
-use crate::drives::discovery::random;
-
-/// The longest delay of a join handshake after authentication failures. A joining node waits three
-/// seconds.
-const JOIN_DELAY_MAX: Duration = Duration::from_secs(1);
-
-/// Writes requests for the cluster secret to the audit log, including those during startup.
-pub fn audit_joins(
-    acceptor: Arc<PeerAcceptor>,
-    sinks: Arc<RequestSinks>,
-) -> BoxFuture<'static, ()> {
-    Box::pin(async move { acceptor.join_log.forward_to(&sinks.audit).await })
-}
+use crate::bootstrapper::Bootstrapper;
+use crate::error::ClusterError;
+use crate::join_log::{JoinCaller, JoinLog, JoinMonitor};
+use crate::messages::{BootstrapDecision, BootstrapRequest, JoinResponse};
+use crate::node_ca::CaManager;
+use crate::root_key::RootKey;
 
 /// Accepts connections from other nodes: join handshakes at first, and RPC once the CA is loaded.
 pub struct PeerAcceptor {
@@ -62,7 +48,6 @@ pub struct PeerAcceptor {
     host: OnceLock<(Arc<RpcServer>, Arc<CaManager>)>,
     mismatches: MismatchLogger,
     rejected_joins: Arc<MismatchLogger>,
-    auth_failures: Arc<AuthFailures>,
 }
 
 impl PeerAcceptor {
@@ -73,13 +58,13 @@ impl PeerAcceptor {
     /// Fails if the start ID or the TLS configuration cannot be generated.
     pub fn new(
         configured_id: NodeId,
-        auth_failures: Arc<AuthFailures>,
+        monitor: Arc<dyn JoinMonitor>,
     ) -> Result<Arc<Self>, ClusterError> {
         Ok(Arc::new(Self {
             configured_id,
             start: StartId::new(u64::from_be_bytes(random()?)),
             join_tls: rpc::join_server_config(JOIN_ALPN)?,
-            join_log: Arc::new(JoinLog::new()),
+            join_log: Arc::new(JoinLog::new(monitor)),
             bootstrapper: OnceLock::new(),
             root: OnceLock::new(),
             unpresented_root: Mutex::new(None),
@@ -89,7 +74,6 @@ impl PeerAcceptor {
             host: OnceLock::new(),
             mismatches: MismatchLogger::default(),
             rejected_joins: Arc::default(),
-            auth_failures,
         }))
     }
 
@@ -174,6 +158,22 @@ fn serve_node(
     })
 }
 
+/// Returns the encoded response to [`BootstrapRequest::GetNodeCa`] for an authenticated caller.
+/// `root` is the current root credential, if the caller has proved it.
+fn export_ca(
+    known: CaVersion,
+    ca: Option<&CaManager>,
+    root: Option<Credential>,
+    caller: &JoinCaller,
+    log: &JoinLog,
+) -> Vec<u8> {
+    let response = ca.zip(root).and_then(|(ca, root)| ca.export(known, root));
+    if response.is_some() {
+        log.record_ca_release(caller);
+    }
+    response.unwrap_or_default().encode_to_vec()
+}
+
 /// Adds a rotated node CA to a response that contains the cluster secret, if the caller proved the
 /// root credential. Such a caller could also fetch it with a [`export_ca`].
 fn attach_ca(
@@ -231,8 +231,8 @@ impl AlpnHandler for PeerAcceptor {
         let unpresented = unpresented.filter(|_| !root_may_change);
         let rejected_joins = Arc::clone(&self.rejected_joins);
         let caller = rpc::join::caller_ip(&stream);
-        let auth_failures = Arc::clone(&self.auth_failures);
-        let from = peer_address(&stream);
+        let from = stream.get_ref().0.get_ref().peer_addr();
+        let from = from.map_or(Ipv4Addr::UNSPECIFIED.into(), |address| address.ip());
         Box::pin(async move {
             let Some(bootstrapper) = bootstrapper else {
                 // This is a single node, or one that is starting. Empty nodes would take a refused
@@ -240,7 +240,7 @@ impl AlpnHandler for PeerAcceptor {
                 let _ = rpc::join::serve_request(&mut stream, &[], async |_, _| Vec::new()).await;
                 return rpc::join::reject_not_ready(stream).await;
             };
-            auth_failures.delay_handshake(from, JOIN_DELAY_MAX).await;
+            join_log.monitor.delay_handshake(from).await;
             // A caller must not authenticate before a rotation, and collect its result afterwards.
             let versions = ca.as_ref().map(|ca| ca.versions());
             let is_unchanged = || ca.as_ref().map(|ca| ca.versions()) == versions;
@@ -284,7 +284,7 @@ impl AlpnHandler for PeerAcceptor {
                 response.encode()
             };
             if let Err(error) = rpc::join::serve_request(&mut stream, &keys, respond).await {
-                auth_failures.record_handshake(from, "JoinHandshake", &error);
+                join_log.monitor.record_failure(from, &error);
                 rejected_joins.log_join_failure(
                     &caller,
                     "root credential or cluster secret",

@@ -15,21 +15,22 @@ use cluster_state::{
 };
 use drive::Drive;
 use futures_util::future::{LocalBoxFuture, join_all};
+use node_drives::discovery::DriveDiscovery;
+use node_drives::error::DiscoveryError;
+use node_drives::offline_drive::OfflineDrive;
+use node_drives::resolved_config::ResolvedConfig;
+use node_drives::state_init::{StateInitError, is_accepted_stale, most_drives_rebuilding};
+use node_drives::topology::{Topology, accept_stale_drive};
 use rpc::{Peers, Probe};
 use server_config::{Config, LossConsent, RecoveryMode, find_local_node};
 use server_host::interfaces;
-use server_telemetry::log_buffer::LogBuffer;
-use server_telemetry::logging;
 use tokio::task::spawn_blocking;
 use types::DeploymentId;
 
-use crate::cluster::data_loss::{self, LossError};
-
-use crate::cluster::node_ca::CaManager;
-use crate::cluster::{RaftRpcClient, ResolvedConfig};
-use crate::drives::discovery::{DiscoveryError, DriveDiscovery, Topology, accept_stale_drive};
-use crate::drives::offline_drive::OfflineDrive;
-use crate::drives::state_init::{StateInitError, is_accepted_stale, most_drives_rebuilding};
+use crate::data_loss;
+use crate::data_loss::LossError;
+use crate::node_ca::CaManager;
+use crate::services::RaftRpcClient;
 
 /// Time limit for probing whether a peer is running.
 const PEER_TIMEOUT: Duration = Duration::from_secs(5);
@@ -101,9 +102,6 @@ pub enum RecoverError {
     /// A stale drive could not be accepted.
     #[error(transparent)]
     StateInit(#[from] StateInitError),
-    /// Logging could not be initialized.
-    #[error(transparent)]
-    Telemetry(#[from] logging::Error),
     /// This node is not listed in the drive arguments.
     #[error(transparent)]
     Config(#[from] server_config::Error),
@@ -182,7 +180,6 @@ pub fn restore<'a>(
 
 /// Identifies this node and inspects its drives, with formatting disabled.
 async fn discover_node(config: &Config) -> Result<(ResolvedConfig, DriveDiscovery), RecoverError> {
-    logging::start(&config.output, &LogBuffer::new())?;
     let configured_id = find_local_node(&config.nodes, &config.address, &interfaces()).await?;
     let node_config = ResolvedConfig::load(config, configured_id)?;
     let mut discovery = node_config.discover()?;
@@ -488,7 +485,7 @@ mod tests {
     use types::NodeId;
 
     use super::*;
-    use crate::drives::fixture::{DRIVES, TestNode, release};
+    use node_drives::fixture::{DRIVES, TestNode, release};
 
     /// Opens the drives of a stopped test node.
     async fn open_stopped(dir: &Path) -> StoppedNode {

@@ -5,24 +5,26 @@ use std::time::Duration;
 
 use cluster_state::{ClusterState, Command, ProposeError, RegistryUpdate, State};
 use drive::Drive;
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use membership::Membership;
+use node_drives::error::DiscoveryError;
+use node_drives::initial_layout::Code;
+use node_drives::registry::Registry;
+use node_drives::topology::Topology;
 use rpc::{JOIN_ALPN, JoinKey, Peers, RpcServer};
 use server_host::shutdown::ServiceControl;
+use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use types::NodeId;
 
-use crate::cluster::PeerAcceptor;
-use crate::cluster::local_drives::persist_registry;
-use crate::cluster::messages::BootstrapRequest;
-use crate::cluster::registry::{Code, Registry};
-use crate::drives::discovery::{DiscoveryError, Topology};
+use crate::messages::BootstrapRequest;
+use crate::peer_acceptor::PeerAcceptor;
 
 const FETCH_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a node is without a Raft quorum before it checks whether it was removed.
 const FETCH_INTERVAL: Duration = Duration::from_secs(10);
 /// How long a removed node stays connected, so that it can respond to the operator's request.
-pub(super) const REMOVAL_DELAY: Duration = Duration::from_secs(3);
+pub(crate) const REMOVAL_DELAY: Duration = Duration::from_secs(3);
 
 /// Returns the newest registry of the nodes at `addresses`, if it supersedes `known`.
 pub(crate) async fn fetch_registry(
@@ -82,13 +84,21 @@ pub(crate) fn next_registry(
 }
 
 /// Replaces the registry of `state`, unless it has changed meanwhile. The caller retries.
-pub(crate) async fn commit_registry(cluster_state: &ClusterState, state: &State, next: &Registry) {
-    let update = RegistryUpdate::new(state, next.to_json());
-    match cluster_state.propose(Command::SetRegistry(update)).await {
-        Ok(_) => tracing::info!("committed the cluster registry"),
-        Err(ProposeError::Rejected(_)) if cluster_state.view().registry != state.registry => {}
-        Err(error) => tracing::warn!(%error, "failed to commit the cluster registry; will retry"),
-    }
+pub fn commit_registry<'a>(
+    cluster_state: &'a ClusterState,
+    state: &'a State,
+    next: &'a Registry,
+) -> BoxFuture<'a, ()> {
+    Box::pin(async move {
+        let update = RegistryUpdate::new(state, next.to_json());
+        match cluster_state.propose(Command::SetRegistry(update)).await {
+            Ok(_) => tracing::info!("committed the cluster registry"),
+            Err(ProposeError::Rejected(_)) if cluster_state.view().registry != state.registry => {}
+            Err(error) => {
+                tracing::warn!(%error, "failed to commit the cluster registry; will retry")
+            }
+        }
+    })
 }
 
 /// Connects a cluster node to the nodes that are added, and disconnects it from removed ones.
@@ -174,4 +184,12 @@ pub(crate) fn reject_removed_nodes(topology: &Topology, host: &RpcServer) {
             .map(NodeId::new)
             .collect(),
     );
+}
+
+/// Calls [`Topology::store_registry`] on a blocking thread.
+pub(crate) async fn persist_registry(topology: &Arc<Topology>, registry: &Registry) -> bool {
+    let (topology, registry) = (Arc::clone(topology), registry.clone());
+    spawn_blocking(move || topology.store_registry(&registry))
+        .await
+        .unwrap_or(false)
 }

@@ -10,7 +10,7 @@ use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
 
-use crate::cluster::node_ca::CaManager;
+use crate::node_ca::CaManager;
 
 /// Time limit for catching up with the leader. A joining node waits three seconds for a response.
 const CATCH_UP_TIMEOUT: Duration = Duration::from_secs(1);

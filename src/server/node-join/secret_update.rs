@@ -4,13 +4,9 @@ use std::sync::Arc;
 
 use cluster_state::{Credential, SecretHistory, StateCipher};
 use futures_util::future::BoxFuture;
-use proto::admin::SecretReport;
+use node_drives::topology::{AdoptionStep, Topology};
 use serde::{Deserialize, Serialize};
 use tokio::task::spawn_blocking;
-
-pub use crate::drives::discovery::AdoptionStep;
-use crate::drives::discovery::Topology;
-use crate::local_node::LocalNode;
 
 const RECORD_NAME: &[u8] = b"secret-update";
 
@@ -51,20 +47,5 @@ impl SecretUpdate {
         let (update, topology) = (self.clone(), Arc::clone(topology));
         let store = move || topology.adopt_secrets(&update.history, &update.root, step);
         Box::pin(async move { spawn_blocking(store).await.map_err(|it| it.to_string())? })
-    }
-}
-
-/// Whether this node's secret is newer than the credentials that it should have come with.
-pub(crate) fn is_unfinished(node: &LocalNode) -> bool {
-    let secret = &node.cluster_state.view().secret;
-    secret.has_older_credentials || node.topology.cipher.history().version() > secret.version
-}
-
-/// Identifies this node's secret and node CA.
-pub fn secret_report(node: &LocalNode) -> SecretReport {
-    SecretReport {
-        version: node.topology.cipher.history().version().0,
-        is_configured: node.topology.is_secret_configured(),
-        node_ca: node.node_ca.applied_version().0,
     }
 }

@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use cluster_state::{ClusterState, RaftTransport, RaftTransportError, TransportFuture};
+use drive::Drive;
 use membership::{GossipOutbox, Membership};
 use proto::forward::{ForwardRequest, ForwardResponse};
 use proto::{GossipMessage, raft};
-use rpc::{CallError, Peers, RpcFuture, RpcHandler};
+use rpc::{CallError, Peers, RpcFuture, RpcHandler, RpcServer};
 use store::Store;
 use tracing::Span;
 use types::{NodeId, RequestId};
@@ -109,4 +110,9 @@ impl RpcHandler<GossipMessage> for GossipService {
         self.0.receive(from, request.payload);
         Box::pin(async { Ok(()) })
     }
+}
+
+/// Makes a local drive available to the peers.
+pub(crate) fn export_drive(host: &RpcServer, drive: Arc<dyn Drive>) {
+    host.attach_drive(drive.identity().number, drive);
 }

@@ -9,16 +9,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use node_drives::discovery::DriveDiscovery;
+use node_drives::error::Shortfall;
+use node_drives::topology::{NodeShare, SecretCheck, read_node_shares, recover};
 use parking_lot::Mutex;
 use server_host::secret::Secret;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use types::{DeploymentId, NodeId};
 
-use crate::cluster::messages::{BootstrapDecision, JoinMessage, JoinRequest};
-use crate::drives::discovery::{
-    DriveDiscovery, NodeShare, SecretCheck, Shortfall, read_node_shares, recover,
-};
+use crate::messages::{BootstrapDecision, JoinMessage, JoinRequest};
 
 /// How long a node keeps sending its shares after it has the secret. This covers a retry of each
 /// waiting peer, which would otherwise have to wait until the node has read the cluster state.

@@ -9,47 +9,49 @@ use drive::Drive;
 use futures_util::future::LocalBoxFuture;
 use maintenance::{ClusterBucketState, StoreSync};
 use membership::Membership;
+use node_drives::degraded::{open_cluster_state, prepare_read_only};
+use node_drives::discovery::DriveDiscovery;
+use node_drives::drive_handle::{DriveHandle, UNKNOWN_DRIVE_ID, is_online};
+use node_drives::error::{DiscoveryError, SecretError, random};
+use node_drives::offline_drive::OfflineDrive;
+use node_drives::registry::{Registry, write_initial_registry};
+use node_drives::resolved_config::{ResolvedConfig, Resolver};
+use node_drives::state_init;
+use node_drives::state_init::{StateInitError, configured_root, establish_root};
+use node_drives::topology::{
+    Topology, demote_rolled_back, reopen_rolled_back, start_runs, update_secret_copies,
+};
 use rpc::{JoinKey, Peers, RpcServer};
 use server_config::{Config, Credential};
 use server_host::shutdown::ServiceControl;
-use store::Store;
+use server_http::client_load::ClientLoad;
+use store::{ForwardTransport, Store};
 use tokio::sync::watch;
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{Instant, sleep};
 use types::{DeploymentId, NodeId};
 
-use crate::cluster::acceptor_storage::AcceptorStorage;
-use crate::cluster::bootstrapper::{BootstrapError, Bootstrapper, NOT_REGISTERED_HINT};
-use crate::cluster::ca_sync::CaSync;
-use crate::cluster::forwarding::LeaseRouter;
-use crate::cluster::growth::check_registered_address;
-use crate::cluster::handle::{ClusterHandle, StatusPublisher};
-use crate::cluster::local_drives::DriveSync;
-use crate::cluster::messages::BootstrapDecision;
-use crate::cluster::node_ca::CaManager;
-use crate::cluster::registry::{Registry, write_initial_registry};
-use crate::cluster::registry_sync::{PeerSync, fetch_registry, reject_removed_nodes};
-use crate::cluster::relay::Relay;
-use crate::cluster::resolved_config::{Resolver, format_addresses};
-use crate::cluster::root_key::RootKey;
-use crate::cluster::services::{
-    GossipSender, GossipService, RaftRpcClient, RaftService, StoreService,
+use crate::acceptor_storage::AcceptorStorage;
+use crate::bootstrapper::{Bootstrapper, NOT_REGISTERED_HINT};
+use crate::ca_sync::CaSync;
+use crate::error::{BootstrapError, ClusterError};
+use crate::forwarding::LeaseRouter;
+use crate::handle::{ClusterHandle, StatusPublisher};
+use crate::local_drives::DriveSync;
+use crate::messages::BootstrapDecision;
+use crate::node_ca::CaManager;
+use crate::own_address::check_registered_address;
+use crate::peer_acceptor::PeerAcceptor;
+use crate::registry_sync::{PeerSync, fetch_registry, reject_removed_nodes};
+use crate::relay::Relay;
+use crate::root_key::RootKey;
+use crate::services::{
+    GossipSender, GossipService, RaftRpcClient, RaftService, StoreService, export_drive,
 };
-use crate::cluster::share_exchange::ShareExchange;
-use crate::cluster::single_node::start_single_node;
-use crate::cluster::{
-    PeerAcceptor, ResolvedConfig, StartupContext, admitted_drives, initial_drives, lease_allocator,
-};
-use crate::drives::degraded::{open_cluster_state, prepare_read_only};
-use crate::drives::discovery::{
-    DiscoveryError, DriveDiscovery, SecretError, Topology, demote_rolled_back, random,
-    reopen_rolled_back, start_runs, update_secret_copies,
-};
-use crate::drives::drive_handle::{DriveHandle, UNKNOWN_DRIVE_ID, is_online};
-use crate::drives::offline_drive::OfflineDrive;
-use crate::drives::state_init;
-use crate::drives::state_init::{StateInitError, configured_root, establish_root};
-use crate::streaming::EventSources;
+use crate::share_exchange::ShareExchange;
+use crate::single_node::start_single_node;
+use crate::waiting::{POLL_INTERVAL, WaitLogTimer, format_addresses, poll_briefly};
+use crate::{admitted_drives, initial_drives, lease_allocator};
 
 /// How long to wait for Raft before logging a warning and retrying.
 const RAFT_READY_TIMEOUT: Duration = Duration::from_secs(10);
@@ -57,12 +59,30 @@ const RAFT_READY_TIMEOUT: Duration = Duration::from_secs(10);
 const DETACHED_TIMEOUT: Duration = Duration::from_secs(60);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 const REGISTRATION_POLL_INTERVAL: Duration = Duration::from_secs(1);
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// How long startup waits for other nodes to report their drives.
-const DRIVE_REPORT_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The open components of a node that is ready to serve.
-pub struct StartedNode {
+/// Opens the store, which forwards requests through the given transport.
+pub type StoreOpener<'a> = dyn Fn(
+        &Config,
+        &Arc<Topology>,
+        &Arc<ClusterState>,
+        Arc<dyn ForwardTransport>,
+    ) -> std::io::Result<Arc<Store>>
+    + 'a;
+
+/// What a node needs to join its deployment.
+pub struct JoinContext<'a> {
+    /// The startup configuration, without runtime settings.
+    pub config: &'a Config,
+    /// Restarts or stops the node.
+    pub control: &'a Arc<ServiceControl>,
+    /// The load of the clients.
+    pub load: &'a Arc<ClientLoad>,
+    /// Called once the cluster state is current.
+    pub open_store: &'a StoreOpener<'a>,
+}
+
+/// A node that has joined its deployment.
+pub struct JoinedNode {
     /// The startup configuration, with the node numbers of the registry.
     pub config: Config,
     /// The tasks of a single node. In a cluster, `cluster_handle` has them.
@@ -73,8 +93,6 @@ pub struct StartedNode {
     pub cluster_state: Arc<ClusterState>,
     /// The object store.
     pub store: Arc<Store>,
-    /// The sources of logs, traces, audit records and bucket events.
-    pub sources: Arc<EventSources>,
     /// The CA of the node certificates.
     pub node_ca: Arc<CaManager>,
     /// The root credential, if this start generated it.
@@ -87,87 +105,6 @@ pub struct StartedNode {
     pub follower: Option<StoreSync>,
 }
 
-/// Limits "waiting for" log messages: the first after two seconds, then one every ten.
-pub(crate) struct WaitLogTimer(Instant);
-
-impl WaitLogTimer {
-    pub(crate) fn new() -> Self {
-        Self(Instant::now() + Duration::from_secs(2))
-    }
-
-    pub(crate) fn is_due(&mut self) -> bool {
-        let now = Instant::now();
-        let due = now >= self.0;
-        if due {
-            self.0 = now + Duration::from_secs(10);
-        }
-        due
-    }
-}
-
-/// An error that prevents a node from joining its cluster.
-#[derive(Debug, thiserror::Error)]
-pub enum ClusterError {
-    /// No root credential is configured, so nodes cannot authenticate each other.
-    #[error(
-        "cluster nodes authenticate each other with the root credential: set MINIO_ROOT_USER and \
-         MINIO_ROOT_PASSWORD to the same values on all nodes. Unlike MinIO, Sarsen has no default"
-    )]
-    NoCredential,
-    /// The arguments name no peers, and the registry has another address for this node.
-    #[error(
-        "these drives belong to a cluster, and this server does not listen at {0}; start it at that \
-         address, or list the drives of all nodes as URLs"
-    )]
-    AddressChanged(String),
-    /// The configured cluster secret differs from the cluster's.
-    #[error("SARSEN_CLUSTER_SECRET does not match the cluster's secret")]
-    SecretMismatch,
-    /// Neither this node's drives nor its peers supply the cluster state.
-    #[error("too few drives and nodes are online to read the cluster state")]
-    Detached,
-    /// The local drives and the peers belong to different deployments.
-    #[error("this node's drives belong to deployment {local}, and the other nodes to {peers}")]
-    DeploymentMismatch {
-        /// The deployment of the local drives.
-        local: DeploymentId,
-        /// The deployment of the peers.
-        peers: DeploymentId,
-    },
-    /// Bootstrapping or joining failed.
-    #[error(transparent)]
-    Bootstrap(#[from] BootstrapError),
-    /// The drives could not be opened.
-    #[error(transparent)]
-    Discovery(#[from] DiscoveryError),
-    /// The cluster state could not be initialized or does not match the drives.
-    #[error(transparent)]
-    StateInit(#[from] StateInitError),
-    /// The cluster state could not be opened.
-    #[error(transparent)]
-    ClusterState(#[from] cluster_state::Error),
-    /// Node certificates could not be created.
-    #[error(transparent)]
-    Rpc(#[from] rpc::Error),
-    /// A target of the audit log could not be opened.
-    #[error("cannot start: {0}")]
-    Audit(#[source] std::io::Error),
-    /// Gossip could not be started.
-    #[error(transparent)]
-    Membership(#[from] membership::Error),
-}
-
-impl ClusterError {
-    /// Returns whether the node can start once its drives have a `.sarsen-data` directory.
-    pub fn needs_data_dirs(&self) -> bool {
-        matches!(
-            self,
-            Self::Discovery(DiscoveryError::NoDataDirs)
-                | Self::Bootstrap(BootstrapError::Discovery(DiscoveryError::NoDataDirs))
-        )
-    }
-}
-
 /// Starts a single node or a cluster node, depending on the registry.
 ///
 /// Returns once it has joined the deployment, the cluster state is readable, its drives are
@@ -177,10 +114,10 @@ impl ClusterError {
 ///
 /// Fails if the configuration, drives and peers disagree, or a component cannot be opened. After
 /// [`ClusterError::Detached`], the caller should restart the process.
-pub fn start_node<'a>(
-    context: &'a StartupContext<'_>,
+pub fn join_deployment<'a>(
+    context: &'a JoinContext<'_>,
     acceptor: &'a Arc<PeerAcceptor>,
-) -> LocalBoxFuture<'a, Result<StartedNode, ClusterError>> {
+) -> LocalBoxFuture<'a, Result<JoinedNode, ClusterError>> {
     Box::pin(async move {
         let config = context.config;
         let resolver = load_resolver(config, acceptor.configured_id).await?;
@@ -203,12 +140,12 @@ pub fn start_node<'a>(
 }
 
 fn start_cluster_node<'a>(
-    context: &'a StartupContext<'_>,
+    context: &'a JoinContext<'_>,
     acceptor: &'a Arc<PeerAcceptor>,
     resolver: Resolver,
     node_config: ResolvedConfig,
     key: JoinKey,
-) -> LocalBoxFuture<'a, Result<StartedNode, ClusterError>> {
+) -> LocalBoxFuture<'a, Result<JoinedNode, ClusterError>> {
     Box::pin(async move {
         let config = context.config;
         let discovery = discover_drives(&node_config).await?;
@@ -256,14 +193,13 @@ fn start_cluster_node<'a>(
             &cluster_state,
             &members,
             &node_ca,
-            &context.metrics.demand,
+            context.load,
         );
         let admitted = register_node(config, &publisher).await?;
         acceptor.unpresented_root.lock().take();
 
         tasks.spawn(admitted_drives::follow(&publisher, &host, &peers));
-        let (store, sources) =
-            start_store(context, acceptor, &host, &publisher, &peers, &mut tasks)?;
+        let store = start_store(context, acceptor, &host, &publisher, &peers, &mut tasks)?;
         admitted_drives::fence_admitted(&store, &cluster_state, &admitted).await;
         maintenance::load_layout(&store).await;
         let drive_sync = DriveSync::new(&topology, &cluster_state, &store, Some(Arc::clone(&host)));
@@ -274,13 +210,12 @@ fn start_cluster_node<'a>(
         }
         // Nodes that start together have only just exported their drives.
         wait_for_drives(&topology).await;
-        Ok(StartedNode {
+        Ok(JoinedNode {
             config: node_config.config.clone(),
             tasks: JoinSet::new(),
             topology,
             cluster_state,
             store,
-            sources,
             node_ca,
             generated_root: None,
             previous_root,
@@ -471,17 +406,6 @@ async fn wait_for_drive_reports(topology: &Topology, nodes: BTreeSet<NodeId>) {
     poll_briefly(|| nodes.iter().all(has_reported)).await;
 }
 
-pub(crate) async fn poll_briefly(condition: impl Fn() -> bool) {
-    let deadline = Instant::now() + DRIVE_REPORT_TIMEOUT;
-    while !condition() && Instant::now() < deadline {
-        sleep(POLL_INTERVAL).await;
-    }
-}
-
-pub(crate) fn export_drive(host: &RpcServer, drive: Arc<dyn Drive>) {
-    host.attach_drive(drive.identity().number, drive);
-}
-
 /// Exchanges recorded log positions with the peers, and reopens local drives that were rolled back.
 async fn exchange_log_positions(topology: &Arc<Topology>, host: &RpcServer) {
     for handle in topology.local_handles() {
@@ -502,13 +426,13 @@ async fn exchange_log_positions(topology: &Arc<Topology>, host: &RpcServer) {
 
 /// Opens the store, subscribes it to lease changes and starts accepting forwarded requests.
 fn start_store(
-    context: &StartupContext<'_>,
+    context: &JoinContext<'_>,
     acceptor: &PeerAcceptor,
     host: &RpcServer,
     publisher: &StatusPublisher,
     peers: &Arc<Peers>,
     tasks: &mut JoinSet<()>,
-) -> Result<(Arc<Store>, Arc<EventSources>), ClusterError> {
+) -> Result<Arc<Store>, ClusterError> {
     let node_id = publisher.topology.node_id;
     let (applied_tx, applied) = watch::channel(0);
     let cluster_state = &publisher.cluster_state;
@@ -521,20 +445,13 @@ fn start_store(
         relay,
         applied,
     };
-    let nodes = &publisher.node_config.config.nodes;
-    let address = nodes.get(&node_id).map(ToString::to_string);
-    let context = StartupContext {
-        config: &publisher.node_config.config,
-        ..*context
-    };
-    let (store, sources) = context
-        .open_store(
-            address,
-            &publisher.topology,
-            cluster_state,
-            Arc::new(router),
-        )
-        .map_err(ClusterError::Audit)?;
+    let store = (context.open_store)(
+        &publisher.node_config.config,
+        &publisher.topology,
+        cluster_state,
+        Arc::new(router),
+    )
+    .map_err(ClusterError::Audit)?;
     let follower = StoreSync::new(node_id, acceptor.start);
     tasks.spawn(follower.run(Arc::clone(cluster_state), Arc::clone(&store), applied_tx));
     let service = StoreService {
@@ -542,7 +459,7 @@ fn start_store(
         bucket_state: Arc::new(ClusterBucketState::new(cluster_state)),
     };
     host.register_service(Arc::new(service));
-    Ok((store, sources))
+    Ok(store)
 }
 
 /// Returns whether every slot has a leaseholder, so that any key can be written.
@@ -800,7 +717,7 @@ async fn wait_for_majority(
             "too few other nodes can connect to this one; check its firewall and address, and \
              that no other machine has replaced it"
         } else if cluster_state.needs_recovery().await {
-            crate::drives::degraded::RECOVERY_HINT
+            node_drives::degraded::RECOVERY_HINT
         } else if unreachable.is_empty() {
             "all nodes are reachable; they may be starting, slow, or without enough drives; see \
              their logs"

@@ -4,6 +4,8 @@
 use std::sync::Arc;
 
 use admin_types::tenants::{Activity, Scope};
+use node_drives::topology::AdoptionStep;
+use node_join::SecretUpdate;
 use proto::admin::{JsonDocument, Request, Response};
 use proto::node_control::ServiceAction;
 use proto::{Convert, Empty, admin as pb};
@@ -12,7 +14,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use server_node::bucket_usage::report_drive_usage;
 use server_node::local_node::LocalNode;
-use server_node::secret_update::{AdoptionStep, SecretUpdate, secret_report};
+use server_node::secret_report::secret_report;
 use types::NodeId;
 
 use crate::speedtest::{drives, network, objects};

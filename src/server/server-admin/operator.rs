@@ -7,12 +7,12 @@
 use std::sync::{Arc, OnceLock};
 
 use admission::Connection;
+use node_join::RootKey;
 use proto::{Convert, Message, operator as pb};
 use rpc::{JoinKey, MismatchLogger, OPERATOR_ALPN, RpcServer};
 use rustls::ServerConfig;
 use serde_json::json;
 use server_http::listen::{AlpnHandler, ConnectionFuture};
-use server_node::cluster::root_key::RootKey;
 use server_node::local_node::LocalNode;
 use server_telemetry::request_log::audit::AuditEvent;
 use server_telemetry::request_log::peer_address;

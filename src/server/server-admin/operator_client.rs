@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
+use node_drives::topology::find_local_secret;
 use proto::operator::operator_response::Kind as Outcome;
 use proto::{Convert, Empty, Message, convert_oneof, operator as pb};
 use rpc::{JoinError, JoinKey, OPERATOR_ALPN};
 use serde::Serialize;
 use server_config::RemoteNode;
-use server_node::drives::discovery::find_local_secret;
 
 /// Time limit for the response to an operator command.
 pub(crate) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);

@@ -1,16 +1,15 @@
 //! Decides whether the drive arguments stand for the directory `.sarsen-data` inside them.
 
-use std::fs;
-use std::io::{self, ErrorKind};
+use std::io::ErrorKind;
 use std::path::{Component, Path, PathBuf};
-use std::thread;
 use std::time::Duration;
+use std::{fs, io, thread};
 
 use drive::{BootstrapFile, PathState};
 use futures_util::future::join_all;
 use minio_drives::{SARSEN_DIR, SYSTEM_BUCKET};
+use node_drives::directories::INSPECT_TIMEOUT;
 use server_config::Config;
-use server_node::drives::discovery::INSPECT_TIMEOUT;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
 use types::NodeId;

@@ -12,21 +12,21 @@ use bytes::Bytes;
 use cluster_state::{FormatLevel, State};
 use futures_util::future::BoxFuture;
 use minio_drives::{DriveFiles, LocalDrive, SARSEN_DIR};
+use node_drives::drive_handle::{DriveHandle, is_online};
 use parking_lot::Mutex;
 use s3_client::InMemoryConnector;
 use s3_types::S3Error;
 use server_config::Config;
-use server_node::drives::drive_handle::{DriveHandle, is_online};
 use server_node::import::DriveImport;
 use server_node::local_node::LocalNode;
 use tokio::time::{sleep, timeout};
 use types::NodeId;
 
 use crate::directories::{create_within, for_each_drive};
-use crate::free;
 use crate::peers::{Detail, FreeingStep, Report, Request, Work, have_reached};
-use crate::remote_drive::{self, RemoteDrive};
+use crate::remote_drive::RemoteDrive;
 use crate::watch::Watch;
+use crate::{free, remote_drive};
 
 /// How often the state of an import at work is read.
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(500);

@@ -4,15 +4,16 @@
 //! below `.minio.sys/tmp` at their start, for every change, every 15 seconds while idle, and every
 //! minute while they only serve reads.
 
-use std::fs::{self, DirEntry};
+use std::fs;
+use std::fs::DirEntry;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 use minio_drives::SYSTEM_BUCKET;
+use node_drives::directories::INSPECT_TIMEOUT;
 use parking_lot::Mutex;
 use server_host::clock_ms;
-use server_node::drives::discovery::INSPECT_TIMEOUT;
 use tokio::time::Instant;
 
 use crate::directories::for_each_drive;

@@ -22,7 +22,6 @@ use s3_api::ScannedUsage;
 use serde::{Deserialize, Serialize};
 use server_telemetry::metrics::{BucketMetrics, Usage};
 pub use slot_bytes::{UnknownSlotUsage, bytes_per_position};
-pub(crate) use stored_parity::CommittedParities;
 pub use stored_parity::{StoredParity, track_stored_parity};
 use support::tick;
 use tokio::sync::watch;

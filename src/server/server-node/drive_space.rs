@@ -7,11 +7,11 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use membership::NodeDriveStatus;
+use node_drives::sharing::{SpaceShare, space_shares};
 use server_host::space::is_nearly_full;
 use store::DriveSpace;
 use support::tick;
 
-use crate::drives::sharing::{SpaceShare, space_shares};
 use crate::local_node::LocalNode;
 
 const REPORT_INTERVAL: Duration = Duration::from_secs(1);

@@ -3,21 +3,16 @@
 //! The node records it in the registry together with their drives, and restarts. The registry, not
 //! the arguments, then makes it start as a cluster node.
 
-use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use node_drives::registry::Argument;
+use node_join::{RootKey, is_local};
 use proto::{Message, operator as pb};
 use rpc::OPERATOR_ALPN;
-use server_config::{Address, Config, NodeAddress, Scheme, Tls, find_local_node};
-use server_host::interfaces;
-use types::NodeId;
+use server_config::{NodeAddress, Scheme};
 
-use crate::cluster::registry::{Argument, Registry};
-use crate::cluster::root_key::RootKey;
-use crate::cluster::{ClusterError, ResolvedConfig};
-use crate::drives::state_init::SINGLE_NODE_ID;
 use crate::local_node::LocalNode;
 
 /// Time limit for a node's connection to its own address.
@@ -27,37 +22,17 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) const NO_ADDRESS: &str = "this server was started with local paths; to add other nodes, pass --address with the \
      HOST:PORT at which they reach it";
 
-/// Returns `config` as if its local paths were URLs of the first node, if that has gained peers.
-pub(super) fn with_registered_address(config: &Config, registry: &Registry) -> Config {
-    let mut config = config.clone();
-    if config.nodes.is_empty() && registry.has_multiple_nodes() {
-        config.nodes = registry.addresses(scheme(!matches!(config.tls, Tls::Plain)));
-        config
-            .nodes
-            .retain(|node, _| node.as_u64() == SINGLE_NODE_ID);
-    }
-    config
-}
-
-/// Keeps a copy of a node's drives from joining its cluster from another machine or port.
-pub(super) async fn check_registered_address(
-    resolved: &ResolvedConfig,
-) -> Result<(), ClusterError> {
-    match resolved.config.nodes.get(&resolved.node_id) {
-        Some(own) if is_local(own, resolved.config.address.port).await => Ok(()),
-        _ => Err(ClusterError::AddressChanged(
-            resolved.arguments.address.clone(),
-        )),
-    }
-}
-
 /// Returns the address that a node has, or else the one that the operator has `requested`.
 pub(super) fn own_address(
     node: &LocalNode,
     requested: Option<&str>,
 ) -> Result<Option<NodeAddress>, String> {
     let known = node.topology.address(node.topology.node_id);
-    choose_address(known, requested, scheme(node.certificates.is_some()))
+    let scheme = match node.certificates {
+        Some(_) => Scheme::Https,
+        None => Scheme::Http,
+    };
+    choose_address(known, requested, scheme)
 }
 
 fn choose_address(
@@ -143,46 +118,15 @@ pub(super) async fn check_new_peers(
     Ok(())
 }
 
-fn scheme(uses_tls: bool) -> Scheme {
-    if uses_tls {
-        Scheme::Https
-    } else {
-        Scheme::Http
-    }
-}
-
 /// Whether an address leads to the caller's own machine, whichever that is.
 fn is_loopback(address: &NodeAddress) -> bool {
     let ip = address.host.parse::<IpAddr>();
     address.host == "localhost" || ip.is_ok_and(|ip| ip.is_loopback() || ip.is_unspecified())
 }
 
-/// Whether an address names this machine and `port`.
-async fn is_local(address: &NodeAddress, port: u16) -> bool {
-    let nodes = BTreeMap::from([(NodeId::new(SINGLE_NODE_ID), address.clone())]);
-    let host = String::new();
-    find_local_node(&nodes, &Address { host, port }, &interfaces())
-        .await
-        .is_ok()
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cluster::registry::tests::{config, seeded};
-
-    #[test]
-    fn local_paths_get_the_first_address_only_while_there_are_peers() {
-        let cluster = seeded("http://{a...b}/d");
-        let addresses = |line, registry| {
-            let nodes = with_registered_address(&config(line), registry).nodes;
-            Vec::from_iter(nodes.values().map(ToString::to_string))
-        };
-        assert_eq!(addresses("/d", &cluster), ["a:1"]);
-        assert_eq!(addresses("http://x/d", &cluster), ["x:1"]);
-        let single = cluster.with_removed(&[1].into()).unwrap();
-        assert!(addresses("/d", &single).is_empty());
-    }
 
     #[test]
     fn requested_address_must_be_complete_and_match_a_known_one() {

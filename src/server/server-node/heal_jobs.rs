@@ -11,6 +11,7 @@ use futures_util::future::BoxFuture;
 use maintenance::{
     Extent, HealJob, Job, JobError, JobRunner, KeyHealResult, LocalCheckpoint, Progress, Step,
 };
+use node_drives::error::random;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 use store::{HealDepth, Store};
@@ -18,8 +19,6 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, timeout};
-
-use crate::drives::discovery::random;
 
 /// Results buffered for the client. The job pauses while the buffer is full.
 const PENDING_RESULTS_MAX: usize = 1_000;

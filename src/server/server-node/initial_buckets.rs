@@ -11,7 +11,7 @@ use futures_util::future::BoxFuture;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 
-use crate::cluster::StartedNode;
+use crate::startup::StartedNode;
 
 /// How long a hung drive or a missing Raft majority may delay startup here.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(10);

@@ -9,9 +9,9 @@ use async_trait::async_trait;
 use cluster_state::{ClusterState, Command, CommandError, KeyMaterial, KeysChange, ProposeError};
 use crypto::KeyEncryptionKey;
 use futures_util::future::BoxFuture;
-pub use kms::BUILT_IN_KEY;
 use kms::{BUILT_IN, Error, GeneratedKey, KeyServer, Keyring, ServerConfig};
 use maintenance::{JobRunner, Rewrapper};
+use node_drives::topology::reinstate_key_versions;
 use proto::admin::KeyConfigRequest;
 use rustix::process::{Resource, Rlimit, setrlimit};
 use server_config::Config;
@@ -19,9 +19,10 @@ use server_host::certs::trust::client_config;
 use tokio::task::JoinSet;
 use types::{DeploymentId, NodeId};
 
-use crate::cluster::StartedNode;
-use crate::drives::discovery::reinstate_key_versions;
 use crate::node_admin_client::NodeAdminClient;
+use crate::startup::StartedNode;
+
+pub use kms::BUILT_IN_KEY;
 
 /// How long a re-wrap waits for a node to report its key configuration.
 const KEY_SETUP_TIMEOUT: Duration = Duration::from_secs(2);

@@ -6,11 +6,11 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use layout::{DriveFacts, DriveRole, Facts, Layout, PreviewError, RECORD_BYTES};
 use membership::NodeDriveStatus;
+use node_drives::sharing::space_shares;
+use node_drives::status::counts_toward_quorum;
 use types::Slot;
 
 use crate::bucket_usage::{UnknownSlotUsage, bytes_per_position};
-use crate::drives::sharing::space_shares;
-use crate::drives::status::counts_toward_quorum;
 use crate::local_node::LocalNode;
 use crate::node_admin_client::NodeAdminClient;
 

@@ -1,7 +1,6 @@
-//! A node, from opening its drives to serving requests.
+//! The running node, on top of its drives (`node-drives`) and its peers (`node-join`).
 //!
-//! - [`drives`] discovers, formats and reattaches the drives.
-//! - [`cluster`] bootstraps or joins the deployment, and opens the cluster state and the store.
+//! - [`startup`] joins the deployment and opens the store.
 //! - [`local_node::LocalNode`] is the running node. The other modules are its S3 service, settings
 //!   reload and background tasks.
 //!
@@ -10,14 +9,17 @@
 //! - A single node runs the same code as a cluster, without a node admin client.
 //! - Every request to a peer has a time limit.
 
+pub mod argument_sync;
 pub mod bucket_usage;
 pub mod ca_rotation;
-pub mod cluster;
 pub mod drive_space;
-pub mod drives;
+mod event_spool;
+mod growth;
 pub mod heal_jobs;
 pub mod import;
+pub mod initial_buckets;
 mod job_report;
+pub mod join_audit;
 pub mod keyring;
 pub mod layout_facts;
 pub mod layout_planning;
@@ -31,11 +33,13 @@ pub mod node_health;
 pub mod parity_guard;
 pub mod rate_limits;
 pub mod rebuild;
+pub mod registry_admin;
 pub mod reloadable;
 pub mod replicator;
 pub mod reprotection;
 pub mod root_credential;
 pub mod s3_service;
-pub mod secret_update;
+pub mod secret_report;
+pub mod startup;
 pub mod status_log;
 pub mod streaming;

@@ -11,8 +11,8 @@ use server_host::cpu::CpuSample;
 use server_http::client_load::ClientLoad;
 use types::Timestamp;
 
-use crate::cluster::StartedNode;
 use crate::node_admin_client::NodeAdminClient;
+use crate::startup::StartedNode;
 
 /// The conditions that maintenance checks before expiring uploads or speeding up.
 pub struct ClusterConditions {

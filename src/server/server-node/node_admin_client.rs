@@ -6,12 +6,11 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use membership::{Member, Membership};
+use node_join::ClusterHandle;
 use proto::Method;
 use proto::admin::Request;
 use rpc::{Peers, RpcServer, Traffic};
 use types::NodeId;
-
-use crate::cluster::ClusterHandle;
 
 /// Default time limit for a response.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);

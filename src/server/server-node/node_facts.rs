@@ -11,13 +11,13 @@ use drive::used_percent;
 use futures_util::future::BoxFuture;
 use health::WriteBlocker;
 use membership::NodeHealStatus;
+use node_drives::parity_guard::unconfirmed_settings;
+use node_join::ServingStatus;
 use replication::TargetReport;
 use serde::{Deserialize, Serialize};
 
-use crate::cluster::ServingStatus;
 use crate::local_node::{LayoutReport, LocalNode};
 use crate::node_faults::SLOW;
-use crate::parity_guard::unconfirmed_settings;
 use crate::root_credential::mismatch_reason;
 
 /// The most buckets in each list, because tenants decide how many there are.
@@ -208,7 +208,7 @@ impl LocalNode {
                     .ignored_acls
                     .buckets(&self.cluster_state.view(), self.cluster_state.now()),
                 unconfirmed_parity: unconfirmed_settings(self.topology.parity, self.store.parity()),
-                has_unfinished_rotation: crate::secret_update::is_unfinished(self),
+                has_unfinished_rotation: crate::secret_report::is_unfinished(self),
                 has_root_mismatch: mismatch_reason(self, &self.cluster_state.view()).is_some(),
             }
         })

@@ -11,6 +11,8 @@ use futures_util::future::{BoxFuture, join_all};
 use health::{Cluster, Health, NodeReport, NodeRisk, Observer, StopBlocker, assess};
 use layout::DriveRole;
 use membership::{Member, NodeStatus};
+use node_drives::drive_handle::DriveHandle;
+use node_drives::topology::LayoutView;
 use parking_lot::Mutex;
 use placement::ConfiguredParity;
 use proto::Method;
@@ -19,8 +21,6 @@ use server_telemetry::health::{HealthView, Phase};
 use tokio::time::{Instant, sleep, timeout};
 use types::{NodeId, Slot};
 
-use crate::drives::drive_handle::DriveHandle;
-use crate::drives::layout_view::LayoutView;
 use crate::local_node::LocalNode;
 use crate::node_admin_client::NodeAdminClient;
 

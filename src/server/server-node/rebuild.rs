@@ -9,6 +9,10 @@ use drive::{Drive, LocalDrive};
 use futures_util::future::{BoxFuture, join_all, select};
 use maintenance::{MaintenanceStats, RebuildProgress, awaits_purge};
 use membership::NodeDriveStatus;
+use node_drives::activation::{activate, readmit, rebuild_target};
+use node_drives::state_init::{StateInitError, rebuilding_drives};
+use node_drives::topology::Topology;
+use node_drives::unreadable_index::discard_unreadable_blocks;
 use proto::admin::CheckShardFilesRequest;
 use server_telemetry::metrics::ScanProgress;
 use store::Store;
@@ -16,10 +20,6 @@ use tokio::sync::watch;
 use tokio::time::{interval, sleep};
 use types::Slot;
 
-use crate::drives::activation::{activate, readmit, rebuild_target};
-use crate::drives::discovery::Topology;
-use crate::drives::state_init::{StateInitError, rebuilding_drives};
-use crate::drives::unreadable_index::discard_unreadable_blocks;
 use crate::local_node::all_drives;
 use crate::node_admin_client::NodeAdminClient;
 

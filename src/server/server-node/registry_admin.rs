@@ -6,11 +6,11 @@ use cluster_state::{Command, ProposeError, RegistryUpdate, State};
 use futures_util::future::BoxFuture;
 use layout::{DriveEntry, DriveRole, Labels, LayoutChange};
 use membership::Member;
+use node_drives::registry::{Argument, DriveGroup, Registry};
+use node_join::poll_briefly;
 use server_config::{NodeAddress, parse_endpoints};
 
-use crate::cluster::growth;
-use crate::cluster::registry::{Argument, DriveGroup, Registry};
-use crate::cluster::startup::poll_briefly;
+use crate::growth;
 use crate::local_node::LocalNode;
 use crate::node_admin_client::NodeAdminClient;
 
@@ -92,7 +92,7 @@ pub fn add_endpoints<'a>(
 
 /// Commits `registry`, and adds the drives to the layout that only it has. This includes any that a
 /// restore has dropped from the layout. `labels` applies to new nodes.
-pub(super) async fn commit_additions(
+pub(crate) async fn commit_additions(
     node: &LocalNode,
     state: &State,
     registry: &Registry,
@@ -229,7 +229,7 @@ fn is_released(node: &LocalNode, drive: u16) -> bool {
     is_local || live_peers(node).any(|peer| peer.status.released_drives.contains(&drive))
 }
 
-pub(super) fn live_peers(node: &LocalNode) -> impl Iterator<Item = Member> {
+pub(crate) fn live_peers(node: &LocalNode) -> impl Iterator<Item = Member> {
     node.admin_client
         .iter()
         .flat_map(NodeAdminClient::live_peers)
@@ -270,7 +270,7 @@ fn parse(own: Option<&NodeAddress>, arguments: &[String]) -> Result<Vec<Argument
 }
 
 /// Returns the registry of `state`, unless it is outdated.
-pub(super) fn read_registry(node: &LocalNode, state: &State) -> Result<Registry, RegistryError> {
+pub(crate) fn read_registry(node: &LocalNode, state: &State) -> Result<Registry, RegistryError> {
     let registry = Registry::parse(&state.registry).unwrap_or_default();
     if registry.version() < node.topology.registry().version()
         || registry.endpoints().len() < state.layout.drives.len()

@@ -9,8 +9,8 @@ use proto::admin::ReplicationReportRequest;
 use replication::{Replicator, ReplicatorConfig};
 use s3_api::ReplicationDecryptor;
 
-use crate::cluster::{StartedNode, StartupContext};
 use crate::node_admin_client::NodeAdminClient;
+use crate::startup::{StartedNode, StartupContext};
 
 /// Creates the replicator of this node. It trusts the system's CAs and the configured ones.
 pub fn new_replicator(

@@ -1,15 +1,24 @@
-//! Connects a starting node's store to the cluster state, the audit log and the notifier.
+//! Starts a node: joins the deployment, and connects the store to the audit log and the notifier.
 
 use std::io;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 
+use admin_api::TraceKind;
 use cluster_state::ClusterState;
 use crypto::VersionMac;
 use drive::AUDIT_QUEUES;
+use futures_util::future::LocalBoxFuture;
 use layout::DriveRole;
-use maintenance::{ClusterBucketState, ClusterLifecycle, MajorityClock};
+use maintenance::{ClusterBucketState, ClusterLifecycle, MajorityClock, StoreSync};
+use node_drives::drive_handle::is_online;
+use node_drives::store_setup;
+use node_drives::topology::Topology;
+use node_drives::tracer::{DriveCall, TraceSink};
+use node_join::{
+    CaManager, ClusterError, ClusterHandle, JoinContext, PeerAcceptor, join_deployment,
+};
 use notify::Notifier;
 use replication::{ReplicationRules, Version};
 use s3_types::Domains;
@@ -23,12 +32,10 @@ use server_telemetry::log_buffer::LogBuffer;
 use server_telemetry::node_context::NodeContext;
 use server_telemetry::request_log::audit::Audit;
 use server_telemetry::request_log::{AuthFailures, RequestSinks};
-use server_telemetry::storage_trace::heal_observer;
+use server_telemetry::storage_trace::{TraceChannel, TraceEvent, heal_observer};
 use store::{ForwardTransport, Store, StoreServices};
+use tokio::task::JoinSet;
 
-use crate::drives::discovery::Topology;
-use crate::drives::drive_handle::is_online;
-use crate::drives::store_setup;
 use crate::reloadable::effective_config;
 use crate::streaming::EventSources;
 
@@ -50,10 +57,97 @@ pub struct StartupContext<'a> {
     pub log_buffer: &'a Arc<LogBuffer>,
 }
 
+/// The open components of a node that is ready to serve.
+pub struct StartedNode {
+    /// The startup configuration, with the node numbers of the registry.
+    pub config: Config,
+    /// The tasks of a single node. In a cluster, `cluster_handle` has them.
+    pub tasks: JoinSet<()>,
+    /// The nodes and their drives.
+    pub topology: Arc<Topology>,
+    /// This node's replica of the cluster state.
+    pub cluster_state: Arc<ClusterState>,
+    /// The object store.
+    pub store: Arc<Store>,
+    /// The sources of logs, traces, audit records and bucket events.
+    pub sources: Arc<EventSources>,
+    /// The CA of the node certificates.
+    pub node_ca: Arc<CaManager>,
+    /// The root credential, if this start generated it.
+    pub generated_root: Option<cluster_state::Credential>,
+    /// The root credential that this node had stored before this start.
+    pub previous_root: Option<cluster_state::Credential>,
+    /// `None` in a single-node deployment.
+    pub cluster_handle: Option<ClusterHandle>,
+    /// Applies cluster state changes to the store. `None` if it is already running.
+    pub follower: Option<StoreSync>,
+}
+
+/// Joins the deployment, and opens the store.
+///
+/// # Errors
+///
+/// See [`join_deployment`].
+pub fn start_node<'a>(
+    context: &'a StartupContext<'_>,
+    acceptor: &'a Arc<PeerAcceptor>,
+) -> LocalBoxFuture<'a, Result<StartedNode, ClusterError>> {
+    Box::pin(async move {
+        let sources = std::cell::OnceCell::new();
+        let join = JoinContext {
+            config: context.config,
+            control: context.control,
+            load: &context.metrics.demand,
+            open_store: &|config, topology, cluster_state, transport| {
+                let context = StartupContext { config, ..*context };
+                let address = config.nodes.get(&topology.node_id).map(ToString::to_string);
+                let (store, opened) =
+                    context.open_store(address, topology, cluster_state, transport)?;
+                sources.get_or_init(|| opened);
+                Ok(store)
+            },
+        };
+        let joined = join_deployment(&join, acceptor).await?;
+        Ok(StartedNode {
+            config: joined.config,
+            tasks: joined.tasks,
+            topology: joined.topology,
+            cluster_state: joined.cluster_state,
+            store: joined.store,
+            sources: Arc::clone(sources.get().expect("joining opens the store")),
+            node_ca: joined.node_ca,
+            generated_root: joined.generated_root,
+            previous_root: joined.previous_root,
+            cluster_handle: joined.cluster_handle,
+            follower: joined.follower,
+        })
+    })
+}
+
+/// Publishes the requests to local drives as trace events.
+struct StorageTraces(TraceChannel);
+
+impl TraceSink for StorageTraces {
+    fn is_enabled(&self) -> bool {
+        self.0.has_subscribers()
+    }
+
+    fn publish(&self, call: DriveCall) {
+        self.0.publish(Arc::new(TraceEvent {
+            kind: TraceKind::Storage,
+            name: call.name,
+            path: call.drive,
+            time: call.time,
+            duration: call.duration,
+            outcome: call.error.map_or(Ok(String::new()), Err),
+        }));
+    }
+}
+
 impl StartupContext<'_> {
     /// Opens the store with all its services, and the receivers of its events. It holds no leases
     /// yet. `address` is this node's `host:port` in the drive arguments, if they have one.
-    pub(super) fn open_store(
+    fn open_store(
         &self,
         address: Option<String>,
         topology: &Arc<Topology>,
@@ -71,7 +165,8 @@ impl StartupContext<'_> {
             },
         };
         let replication = ReplicationRules::new(cluster_state, self.config.replication_queue_limit);
-        let [_, heal_traces] = sources.traces.clone();
+        let [drive_traces, heal_traces] = sources.traces.clone();
+        (topology.traces).get_or_init(|| Box::new(StorageTraces(drive_traces)));
         let services = StoreServices {
             transport,
             upload_pool: topology.options.limits.upload_pool.clone(),
@@ -111,7 +206,7 @@ impl StartupContext<'_> {
             "https"
         };
         let queue = audit_queue(config, Arc::clone(topology), cluster_state);
-        let spools = super::event_spool::opener(queue.clone());
+        let spools = crate::event_spool::opener(queue.clone());
         let notifier = Notifier::new(cluster_state, format!("{scheme}://{address}"), spools);
         let node_info = NodeContext {
             deployment: cluster_state.view().deployment.clone(),
@@ -129,7 +224,7 @@ impl StartupContext<'_> {
             notifier,
             admission: Arc::clone(&self.metrics.admission),
             log_buffer: Arc::clone(self.log_buffer),
-            traces: [Arc::clone(&topology.traces), Broadcaster::new()],
+            traces: [Broadcaster::new(), Broadcaster::new()],
             remote_feeds: Default::default(),
         }))
     }

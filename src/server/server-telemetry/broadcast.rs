@@ -41,7 +41,7 @@ impl<T: Clone> Broadcaster<T> {
     }
 
     /// Returns whether there are subscribers, so that publishers can skip building events.
-    pub(crate) fn has_subscribers(&self) -> bool {
+    pub fn has_subscribers(&self) -> bool {
         self.subscribers.load(Ordering::Relaxed) > 0
     }
 

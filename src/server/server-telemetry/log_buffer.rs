@@ -92,19 +92,20 @@ impl LogBuffer {
     }
 }
 
-/// Maps log targets (module paths) to trace kinds. The first matching prefix wins, and `server`
-/// covers all `server-*` crates.
-const TRACE_KINDS: [(&str, Option<TraceKind>); 10] = [
+/// Maps log targets (module paths) to trace kinds. The first matching prefix wins. The last two
+/// cover all `server-*` and `node-*` crates.
+const TRACE_KINDS: [(&str, Option<TraceKind>); 11] = [
     ("kms", Some(TraceKind::Kms)),
     ("maintenance::rewrap", Some(TraceKind::Kms)),
     ("maintenance::relocation", Some(TraceKind::Rebalance)),
     ("store::relocation", Some(TraceKind::Rebalance)),
     ("store::store::relocator", Some(TraceKind::Rebalance)),
     ("maintenance::layout_agent", Some(TraceKind::Rebalance)),
-    ("server_node::drives::activation", Some(TraceKind::Healing)),
+    ("node_drives::activation", Some(TraceKind::Healing)),
     ("server_node::rebuild", Some(TraceKind::Healing)),
     ("server_telemetry::request_log", None),
     ("server", Some(TraceKind::Bootstrap)),
+    ("node_", Some(TraceKind::Bootstrap)),
 ];
 
 impl LogLine {

@@ -1,14 +1,11 @@
 //! Trace events for drive operations and healing.
 
-use std::path::Path;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use admin_api::TraceKind;
 use admin_types::diagnostics::TraceEntry;
-use bytes::Bytes;
 use cluster_state::{ClusterState, State};
-use drive::{DriveFuture, ShardRead, ShardReader};
 use s3_types::iso8601;
 use server_host::clock_ms;
 use store::{HealEvent, HealObserver};
@@ -24,7 +21,8 @@ pub struct TraceEvent {
     pub name: &'static str,
     /// The drive or object, if any.
     pub path: String,
-    pub(crate) time: Timestamp,
+    /// When the operation started.
+    pub time: Timestamp,
     /// How long the operation took.
     pub duration: Duration,
     /// A description of the result, or the error.
@@ -97,63 +95,4 @@ pub fn heal_observer(events: TraceChannel, cluster_state: Arc<ClusterState>) -> 
             events.publish(Arc::new(event));
         }
     })
-}
-
-/// Traces the requests to one drive.
-#[derive(Clone)]
-pub struct DriveTracer {
-    events: TraceChannel,
-    drive: String,
-}
-
-impl DriveTracer {
-    /// Creates the tracer of the drive at `path`.
-    pub fn new(events: &TraceChannel, path: &Path) -> Self {
-        Self {
-            events: Arc::clone(events),
-            drive: path.display().to_string(),
-        }
-    }
-
-    /// Returns whether there are subscribers.
-    pub fn is_enabled(&self) -> bool {
-        self.events.has_subscribers()
-    }
-
-    /// Wraps `reply` so that it publishes an event when it completes.
-    pub fn trace<T: 'static>(
-        &self,
-        name: &'static str,
-        started: Instant,
-        reply: DriveFuture<T>,
-    ) -> DriveFuture<T> {
-        let Self { events, drive } = self.clone();
-        let time = Timestamp::from_millis(clock_ms());
-        Box::pin(async move {
-            let response = reply.await;
-            let outcome = response
-                .as_ref()
-                .map(|_| String::new())
-                .map_err(ToString::to_string);
-            events.publish(Arc::new(TraceEvent {
-                kind: TraceKind::Storage,
-                name,
-                path: drive,
-                time,
-                duration: started.elapsed(),
-                outcome,
-            }));
-            response
-        })
-    }
-}
-
-/// A shard reader that traces its reads.
-pub struct TracedReader(pub DriveTracer, pub Box<dyn ShardReader>);
-
-impl ShardReader for TracedReader {
-    fn read(&self, read: ShardRead) -> DriveFuture<Bytes> {
-        self.0
-            .trace("storage.ReadShard", Instant::now(), self.1.read(read))
-    }
 }

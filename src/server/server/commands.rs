@@ -1,19 +1,24 @@
 //! Runs the server-side subcommands.
 
 use std::fs::File;
-use std::io::{self, Write, stdout};
+use std::io;
+use std::io::{Write, stdout};
 use std::sync::Arc;
 
+use node_join::recovery;
+use node_join::recovery::RecoverError;
 use release::{Manifest, RUNNING_BINARY};
 use serde_json::json;
 use server_admin::backup::{BackupError, back_up};
 use server_admin::update::{Process, build_info, serve_install};
 use server_config::Command;
 use server_http::tls;
-use server_node::cluster::recovery::{self, RecoverError};
+use server_telemetry::log_buffer::LogBuffer;
+use server_telemetry::logging;
 use tokio::runtime::Runtime;
 
-use crate::startup::{self, serve};
+use crate::startup;
+use crate::startup::serve;
 
 /// The failure of a subcommand. Displays as one line.
 #[derive(Debug, thiserror::Error)]
@@ -62,11 +67,13 @@ pub fn run(command: Command, process: Process) -> Result<(), CommandError> {
         Command::Restore(config, file, consent) => {
             let runtime = Runtime::new()?;
             let (_, config) = runtime.block_on(startup::locate_drives(&config))?;
+            logging::start(&config.output, &LogBuffer::new()).map_err(startup::Error::from)?;
             runtime.block_on(recovery::restore(&config, &file, consent))?
         }
         Command::Recover(config, recovery, consent) => {
             let runtime = Runtime::new()?;
             let (_, config) = runtime.block_on(startup::locate_drives(&config))?;
+            logging::start(&config.output, &LogBuffer::new()).map_err(startup::Error::from)?;
             runtime.block_on(recovery::recover(&config, recovery, consent))?
         }
     };

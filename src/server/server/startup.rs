@@ -15,7 +15,18 @@ use futures_util::FutureExt;
 use futures_util::future::join_all;
 use kms::Keyring;
 use maintenance::{Maintenance, MaintenanceConfig, MaintenanceConfigWatch};
-
+use node_drives::directories::INSPECT_TIMEOUT;
+use node_drives::discovery::remove_obsolete_metadata;
+use node_drives::drive_handle::is_online;
+use node_drives::reattach::DriveMonitor;
+use node_drives::registry::SINGLE_NODE_ID;
+use node_drives::sharing::drives_per_disk;
+use node_drives::state_init::configured_root;
+use node_drives::topology::{
+    flush_bootstrap_files, maintain_bootstrap_files, maintain_secret_copies,
+};
+use node_drives::{degraded, reattach};
+use node_join::{ClusterError, ClusterHandle, PeerAcceptor};
 use s3_api::Quotas;
 use server_admin::admin_backend::ClusterAdmin;
 use server_admin::operator::NodeAdminServer;
@@ -37,21 +48,9 @@ use server_import::{
     DirectoryError, IMPORT_CALLER, ImportGate, Importer, create_data_dirs, use_data_dirs,
 };
 use server_node::bucket_usage::UsageSnapshot;
-use server_node::cluster::initial_buckets::{create_initial_buckets, watch_bucket_directories};
-use server_node::cluster::{
-    ClusterError, ClusterHandle, PeerAcceptor, StartedNode, StartupContext,
-};
-use server_node::drives::discovery::{
-    INSPECT_TIMEOUT, flush_bootstrap_files, maintain_bootstrap_files, maintain_secret_copies,
-    remove_obsolete_metadata,
-};
-use server_node::drives::drive_handle::is_online;
-use server_node::drives::reattach::DriveMonitor;
-use server_node::drives::sharing::drives_per_disk;
-use server_node::drives::state_init::{SINGLE_NODE_ID, configured_root};
-
-use server_node::drives::{degraded, reattach};
 use server_node::heal_jobs::HealJobs;
+use server_node::initial_buckets::{create_initial_buckets, watch_bucket_directories};
+use server_node::join_audit::JoinAudit;
 use server_node::keyring::{disable_core_dumps, open_keyring, spawn_key_tasks};
 use server_node::local_node::{LocalNode, SetupStatus};
 use server_node::maintenance_context::ClusterConditions;
@@ -59,6 +58,7 @@ use server_node::node_admin_client::NodeAdminClient;
 use server_node::reloadable::{Reloadable, effective_config};
 use server_node::replicator::new_replicator;
 use server_node::s3_service::{S3Service, default_request_slots, s3_handler_config};
+use server_node::startup::{StartedNode, StartupContext};
 use server_node::{bucket_usage, ca_rotation, rebuild, root_credential, status_log};
 use server_telemetry::log_buffer::LogBuffer;
 use server_telemetry::log_writer::write_with_timeout;
@@ -191,6 +191,7 @@ struct Ports<S> {
     listening: Vec<SocketAddr>,
     auth_failures: Arc<AuthFailures>,
     acceptor: Arc<PeerAcceptor>,
+    join_audit: Arc<JoinAudit>,
     admin_server: Arc<NodeAdminServer>,
     metrics: Arc<Metrics>,
     startup_gate: StartupGate<S>,
@@ -218,7 +219,9 @@ impl<S: Service> Ports<S> {
         let listening = listeners.iter().map(|listener| listener.local_addr());
         let listening: Vec<SocketAddr> = listening.collect::<Result<_, _>>()?;
         let auth_failures = Arc::<AuthFailures>::default();
-        let acceptor = peer_acceptor(config, interfaces, &auth_failures).await?;
+        let join_audit = JoinAudit::new(&auth_failures);
+        let node = configured_id(config, interfaces).await?;
+        let acceptor = PeerAcceptor::new(node, Arc::<JoinAudit>::clone(&join_audit))?;
         let admin_server = NodeAdminServer::new().map_err(ClusterError::from)?;
         let handlers = alpn_handlers(
             Arc::clone(&acceptor),
@@ -249,6 +252,7 @@ impl<S: Service> Ports<S> {
             listening,
             auth_failures,
             acceptor,
+            join_audit,
             admin_server,
             metrics,
             startup_gate,
@@ -322,7 +326,7 @@ async fn run(
         ),
     };
     let service = start_api(&config, api, rate_tx, &mut background);
-    spawn_reporters(&node, ports.acceptor, started.previous_root.take());
+    spawn_reporters(&node, ports.join_audit, started.previous_root.take());
     let service = Arc::new(ImportGate::new(&importer, service));
     ports
         .website
@@ -419,7 +423,9 @@ fn spawn_layout_tasks(
 ) {
     tasks.spawn(server_node::reprotection::run(Arc::clone(node), schedules));
     tasks.spawn(server_node::drive_space::run(Arc::clone(node)));
-    tasks.spawn(server_node::cluster::follow_arguments(Arc::clone(node)));
+    tasks.spawn(server_node::argument_sync::follow_arguments(Arc::clone(
+        node,
+    )));
 }
 
 fn new_importer(
@@ -480,7 +486,7 @@ pub(crate) fn check(config: &Config) -> Result<(), Error> {
         )?;
     }
     let (node, config) = Runtime::new()?.block_on(locate_drives(config))?;
-    Ok(server_node::cluster::check_drives(&config, node)?)
+    Ok(node_join::check_drives(&config, node)?)
 }
 
 fn start_logging(config: &Config) -> Result<Arc<LogBuffer>, Error> {
@@ -507,12 +513,12 @@ fn alpn_handlers(
 /// Starts the tasks that log and audit root changes, joins, CA rotations and the cluster's status.
 fn spawn_reporters(
     node: &Arc<LocalNode>,
-    acceptor: Arc<PeerAcceptor>,
+    join_audit: Arc<JoinAudit>,
     old_root: Option<Credential>,
 ) {
     tokio::spawn(root_credential::watch(Arc::clone(node), old_root));
     let sinks = Arc::clone(&node.sources.sinks);
-    tokio::spawn(server_node::cluster::audit_joins(acceptor, sinks));
+    tokio::spawn(join_audit.forward_to(sinks));
     tokio::spawn(ca_rotation::run(Arc::clone(node)));
     tokio::spawn(status_log::run(Arc::clone(node)));
 }
@@ -631,21 +637,11 @@ async fn leave_cluster(cluster_handle: Option<&ClusterHandle>, node: &LocalNode,
     }
 }
 
-/// Creates the acceptor for peer connections. On a single node, it rejects them all.
-async fn peer_acceptor(
-    config: &Config,
-    interfaces: &[IpAddr],
-    auth_failures: &Arc<AuthFailures>,
-) -> Result<Arc<PeerAcceptor>, Error> {
-    let node = configured_id(config, interfaces).await?;
-    Ok(PeerAcceptor::new(node, Arc::clone(auth_failures))?)
-}
-
 async fn start_node(
     context: &StartupContext<'_>,
     acceptor: &Arc<PeerAcceptor>,
 ) -> Result<(StartedNode, Arc<Keyring>), Error> {
-    let started = match server_node::cluster::start_node(context, acceptor).await {
+    let started = match server_node::startup::start_node(context, acceptor).await {
         Err(error) if error.needs_data_dirs() => {
             let drives = context.config.drives();
             let local = drives.filter(|drive| drive.node == acceptor.configured_id);

@@ -6,8 +6,8 @@ use std::path::Path;
 
 use drive::MIN_DRIVE_BYTES;
 
-use crate::drives::discovery::DiscoveryError;
-use crate::drives::discovery::inspect::{DriveDir, is_blank};
+use crate::discovery::inspect::{DriveDir, is_blank};
+use crate::error::DiscoveryError;
 
 /// Checks the directories of a node that has no formatted drive.
 ///

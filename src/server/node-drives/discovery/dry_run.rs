@@ -2,8 +2,9 @@
 
 use cluster_state::StateCipher;
 
-use crate::drives::discovery::required_keys::RequiredKeys;
-use crate::drives::discovery::{DiscoveryError, DriveDiscovery, SecretError};
+use crate::discovery::DriveDiscovery;
+use crate::error::{DiscoveryError, SecretError};
+use crate::topology::RequiredKeys;
 
 impl DriveDiscovery {
     /// Runs the checks of [`Self::format_and_open`] without writing. Blocks.

@@ -2,27 +2,19 @@
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::mpsc;
-use std::thread;
-use std::time::{Duration, Instant};
 
-use drive::{BootstrapFile, DriveFormat, PathState, inspect, inspect_unused};
+use drive::{BootstrapFile, PathState, inspect, inspect_unused};
+use health::drives_to_read;
 use rustix::io::Errno;
 use server_config::Endpoint;
 use server_host::fs_check::{FsPolicy, unsupported_fs};
 use types::{DeploymentId, Geometry, NodeId};
 
-use crate::cluster::registry::{Arguments, NO_NODE};
-use crate::drives::discovery::{DiscoveryError, check_outside_minio};
-use crate::drives::drive_handle::REMOVED_REASON;
-use crate::drives::rows::drives_to_read;
-
-/// Time limit for inspecting a directory, so that a hung drive cannot block startup.
-pub const INSPECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// For how many timeouts startup waits for a minority of drives that still make progress. They are
-/// attached later.
-const STRAGGLER_TIMEOUTS: u32 = 15;
+use crate::directories::{INSPECT_TIMEOUT, drive_format, run_parallel};
+use crate::drive_handle::REMOVED_REASON;
+use crate::error::DiscoveryError;
+use crate::minio_drive::check_outside_minio;
+use crate::registry::{Arguments, NO_NODE};
 
 /// A configured drive directory and its contents.
 pub(super) struct DriveDir {
@@ -64,63 +56,6 @@ impl DriveDir {
         let found = || self.found.to_string();
         let reason = self.rejection.clone().unwrap_or_else(found);
         format!("{}: {reason}", self.path.display())
-    }
-}
-
-/// Runs each job on its own thread. The result is `None` for jobs that exceed `timeout`.
-pub(crate) fn run_parallel<T: Send + 'static>(
-    jobs: Vec<impl FnOnce() -> T + Send + 'static>,
-    timeout: Duration,
-) -> Vec<Option<T>> {
-    run_until_stalled(jobs, timeout, &AtomicU64::new(0))
-}
-
-/// Like [`run_parallel`], but the timeout starts again whenever `progress` changes.
-///
-/// Once most jobs have returned, the others get [`STRAGGLER_TIMEOUTS`] timeouts, or as long as those
-/// took. A failing disk can make progress for days.
-pub(super) fn run_until_stalled<T: Send + 'static>(
-    jobs: Vec<impl FnOnce() -> T + Send + 'static>,
-    timeout: Duration,
-    progress: &AtomicU64,
-) -> Vec<Option<T>> {
-    let started = Instant::now();
-    let mut deadline = started + timeout;
-    let mut straggler_deadline = None;
-    let mut steps = progress.load(Ordering::Relaxed);
-    let mut results: Vec<Option<T>> = jobs.iter().map(|_| None).collect();
-    let (result_tx, result_rx) = mpsc::channel();
-    for (index, job) in jobs.into_iter().enumerate() {
-        let result_tx = result_tx.clone();
-        // After the deadline the send fails and drops the result, which closes a drive that opened
-        // late.
-        thread::spawn(move || result_tx.send((index, job())).is_ok());
-    }
-    drop(result_tx);
-    loop {
-        let remaining = deadline.saturating_duration_since(Instant::now());
-        match result_rx.recv_timeout(remaining.min(timeout / 20)) {
-            Ok((index, result)) => {
-                if let Some(slot) = results.get_mut(index) {
-                    *slot = Some(result);
-                }
-                continue;
-            }
-            Err(mpsc::RecvTimeoutError::Disconnected) => return results,
-            Err(mpsc::RecvTimeoutError::Timeout) => {}
-        }
-        let now = Instant::now();
-        if 2 * results.iter().flatten().count() > results.len() {
-            let grace = started.elapsed().max(STRAGGLER_TIMEOUTS * timeout);
-            straggler_deadline.get_or_insert(now + grace);
-        }
-        let current = progress.load(Ordering::Relaxed);
-        if current != std::mem::replace(&mut steps, current) {
-            deadline = now + timeout;
-        }
-        if now >= deadline || straggler_deadline.is_some_and(|limit| now >= limit) {
-            return results;
-        }
     }
 }
 
@@ -233,13 +168,6 @@ pub(super) fn check_file_systems(
         }
     }
     Ok(())
-}
-
-pub(crate) fn drive_format(found: &PathState) -> Option<&DriveFormat> {
-    match found {
-        PathState::Formatted(drive) | PathState::ReadOnly(drive) => Some(drive),
-        _ => None,
-    }
 }
 
 /// Returns whether any drive of this node, present or missing, is a mount point.

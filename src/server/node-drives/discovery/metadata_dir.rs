@@ -10,6 +10,7 @@ use std::time::Duration;
 use cluster_state::{ClusterState, State};
 use drive::{DriveFormat, MetadataDir, MetadataState, inspect_metadata};
 use futures_util::future::BoxFuture;
+use health::drives_to_read;
 use layout::Layout;
 use placement::ConfiguredParity;
 use server_host::fs_check::unsupported_fs;
@@ -17,12 +18,12 @@ use tokio::task::spawn_blocking;
 use tokio::time::sleep;
 use types::{DriveId, Geometry, NodeId};
 
-use crate::cluster::registry::NO_NODE;
-use crate::drives::discovery::{
-    DiscoveryError, DriveDiscovery, INSPECT_TIMEOUT, Topology, run_parallel,
-};
-use crate::drives::rows::{drives_to_read, worst_case_intact};
-use crate::drives::state_init::is_quorum_member;
+use crate::directories::{INSPECT_TIMEOUT, run_parallel};
+use crate::discovery::{DriveDiscovery, worst_case_intact};
+use crate::error::DiscoveryError;
+use crate::registry::NO_NODE;
+use crate::state_init::is_quorum_member;
+use crate::topology::Topology;
 
 /// Interval between searches for the subdirectories of replaced drives.
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(60);
@@ -90,9 +91,11 @@ fn inspect_contents(
 
 /// A row that has, or may have, too few intact drives to rebuild the others.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct SourceShortage {
-    pub(crate) intact: usize,
-    pub(crate) needed: usize,
+pub struct SourceShortage {
+    /// The intact drives of the row.
+    pub intact: usize,
+    /// The drives that a read needs.
+    pub needed: usize,
 }
 
 impl SourceShortage {
@@ -217,13 +220,13 @@ impl DriveDiscovery {
     }
 
     /// Returns whether opening the drives would discard the index of any of them.
-    pub(crate) fn has_lost_metadata(&self) -> bool {
+    pub fn has_lost_metadata(&self) -> bool {
         !self.lost_metadata.is_empty()
     }
 
     /// Returns a row whose lost indexes cannot be rebuilt from this node's other drives and the
     /// `remote` ones. `layout` must be current.
-    pub(crate) fn find_source_shortage(
+    pub fn find_source_shortage(
         &self,
         remote: &BTreeSet<u16>,
         layout: Option<&Layout>,

@@ -5,12 +5,13 @@ use std::ffi::OsString;
 use std::fs;
 use std::path::Path;
 
+use drive::{Identity, Status};
 use server_config::{Config, load};
 
 use super::*;
-use crate::drives::drive_handle::UNKNOWN_DRIVE_ID;
+use crate::drive_handle::UNKNOWN_DRIVE_ID;
 
-const DEPLOYMENT: DeploymentId = DeploymentId::from_bytes([7; 16]);
+pub(crate) const DEPLOYMENT: DeploymentId = DeploymentId::from_bytes([7; 16]);
 
 /// Configures three local nodes with four drives each, at `<dir>/<node>/<drive>`.
 fn config(dir: &Path) -> Config {
@@ -35,7 +36,11 @@ fn remote(node: NodeId, identity: Identity) -> Arc<dyn Drive> {
     Arc::new(OfflineDrive::new(identity, &format!("on node {node}")))
 }
 
-fn start(dir: &Path, node: u64, decision: Option<DeploymentId>) -> Result<Topology, String> {
+pub(crate) fn start(
+    dir: &Path,
+    node: u64,
+    decision: Option<DeploymentId>,
+) -> Result<Topology, String> {
     let discovery = discover(&config(dir), NodeId::new(node)).map_err(|error| error.to_string())?;
     let decision = decision.map(|decision| (decision, ClusterSecret::from_bytes([7; 32])));
     let topology = discovery.format_and_open(decision, remote);
@@ -149,93 +154,4 @@ fn formats_replacements_at_startup_without_intact_majority() {
     }
     let topology = start(dir.path(), 1, None).unwrap();
     assert_eq!(topology.open_drives().len(), 4);
-}
-
-/// Returns whether these drives of node 1 yield its shares in `sarsen.secret`, and the secret from
-/// those of level 9.
-fn recoverable(dir: &Path, drives: &[usize]) -> (bool, bool) {
-    let paths = Vec::from_iter(drives.iter().map(|drive| dir.join(format!("1/{drive}"))));
-    let found = Vec::from_iter(paths.iter().map(|path| drive::inspect(path)));
-    let formats = found.iter().map(|found| drive_format(found).unwrap());
-    let drives = Vec::from_iter(paths.iter().map(PathBuf::as_path).zip(formats));
-    let level_9 = bootstrap_files::map_drives(&drives, shares::read_from_drive).concat();
-    let has_secret = ClusterSecret::combine(&level_9).is_some();
-    (!read_node_shares(&drives).is_empty(), has_secret)
-}
-
-/// Simulates the change of threshold when drives are added or removed.
-#[test]
-fn secret_survives_any_drive_failure_during_redistribution() {
-    for (failing, step) in (1..=4).flat_map(|drive| [(drive, 0), (drive, 1)]) {
-        let dir = tempfile::tempdir().unwrap();
-        let topology = start(dir.path(), 1, Some(DEPLOYMENT)).unwrap();
-        let all: Vec<_> = topology.local_handles().cloned().collect();
-        let recovers_secret = |drives: &[usize]| recoverable(dir.path(), drives).1;
-        let (from, to) = [(&all[..], &all[..2]), (&all[..2], &all[..])][step];
-        assert!(topology.distribute_level_9_shares(from));
-        let obstacle = dir.path().join(format!("1/{failing}/sarsen.share.new"));
-        fs::create_dir(&obstacle).unwrap();
-        assert!(!topology.distribute_level_9_shares(to), "{failing} {step}");
-        assert!(recovers_secret(&[1, 2]), "{failing} {step}");
-        fs::remove_dir(obstacle).unwrap();
-        assert!(topology.distribute_level_9_shares(to));
-        let recovered = (recovers_secret(&[1]), recovers_secret(&[3, 4]));
-        assert_eq!(recovered, (step == 0, step == 1), "{failing} {step}");
-    }
-}
-
-#[test]
-fn old_copies_stay_until_peers_confirm_the_new_ones() {
-    let dir = tempfile::tempdir().unwrap();
-    let mut topology = start(dir.path(), 1, Some(DEPLOYMENT)).unwrap();
-    topology.secret_location = SecretLocation::File(dir.path().join("cluster-secret"));
-    assert!(topology.distribute_level_9_shares(&topology.share_holders()));
-    for password in ["first", "second"] {
-        let stored = topology.store_secret(
-            &topology.cipher.history().current(),
-            password,
-            drive::FormatLevel::V10,
-        );
-        assert_eq!((stored.is_written, stored.is_confirmed), (true, false));
-    }
-    assert_eq!(recoverable(dir.path(), &[1, 2]), (true, true));
-    let held = secret_copies::read_file(DEPLOYMENT, &dir.path().join("1/1")).unwrap();
-    assert_eq!(held.iter().filter(|share| share.is_encrypted()).count(), 2);
-}
-
-#[test]
-fn slow_job_outlasts_timeout_while_hung_job_is_abandoned() {
-    let timeout = std::time::Duration::from_secs(1);
-    let progress = Arc::new(std::sync::atomic::AtomicU64::new(0));
-    let job = |is_hung: bool| {
-        let progress = Arc::clone(&progress);
-        move || {
-            for _ in 0..20 {
-                std::thread::sleep(if is_hung { timeout * 60 } else { timeout / 10 });
-                progress.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-            }
-        }
-    };
-    let results =
-        super::inspect::run_until_stalled(vec![job(true), job(false)], timeout, &progress);
-    assert_eq!(results, [None, Some(())]);
-}
-
-#[test]
-fn endless_job_is_abandoned_once_most_have_returned() {
-    let timeout = std::time::Duration::from_millis(100);
-    let progress = Arc::new(std::sync::atomic::AtomicU64::new(0));
-    let job = |is_endless: bool| {
-        let progress = Arc::downgrade(&progress);
-        move || {
-            while is_endless && let Some(progress) = progress.upgrade() {
-                progress.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-                drop(progress);
-                std::thread::sleep(timeout / 20);
-            }
-        }
-    };
-    let jobs = vec![job(true), job(false), job(false)];
-    let results = super::inspect::run_until_stalled(jobs, timeout, &progress);
-    assert_eq!(results, [None, Some(()), Some(())]);
 }

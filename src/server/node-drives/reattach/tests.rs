@@ -13,8 +13,8 @@ use store::Versioning;
 use types::{DeploymentId, Epoch, NodeId, SequenceNumber, Slot, StartId};
 
 use super::*;
-use crate::drives::activation::{readmit, rebuild_target};
-use crate::drives::fixture::{DRIVES, TestNode, content, key};
+use crate::activation::{readmit, rebuild_target};
+use crate::fixture::{DRIVES, TestNode, content, key};
 
 /// A node with a manually driven drive monitor.
 struct Fixture {
@@ -283,7 +283,7 @@ async fn report_higher_position(fixture: &mut Fixture, index: u8) -> u64 {
         record_dir: None,
         required_keys: <_>::default(),
         node_id: topology.node_id,
-        hardware: crate::drives::discovery::Hardware {
+        hardware: crate::topology::Hardware {
             drives,
             ..<_>::default()
         },

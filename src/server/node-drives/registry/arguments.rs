@@ -8,30 +8,33 @@ use server_config::{Config, Endpoint};
 use types::NodeId;
 
 use super::{Registry, configured_address};
-use crate::drives::discovery::DATA_DIR;
+use crate::minio_drive::DATA_DIR;
 
 /// The address and path of a drive. The address is empty for a local path.
-pub(crate) type DriveName = (String, PathBuf);
+pub type DriveName = (String, PathBuf);
 
 /// A pattern, or adjacent plain paths.
 #[derive(Debug, Clone)]
-pub(crate) struct Argument {
-    pub(crate) text: String,
-    pub(crate) drives: Vec<DriveName>,
+pub struct Argument {
+    /// The argument as it was given.
+    pub text: String,
+    /// The drives that it expands to.
+    pub drives: Vec<DriveName>,
     /// The width of a layout over these drives alone.
-    pub(crate) width: u8,
+    pub width: u8,
 }
 
 /// The drive arguments with which this node was started.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Arguments {
-    pub(crate) groups: Vec<Argument>,
+pub struct Arguments {
+    /// The arguments, in order.
+    pub groups: Vec<Argument>,
     /// This node's address in them.
-    pub(crate) address: String,
+    pub address: String,
     /// The addresses that differed from the registry at startup, by node.
     pub(crate) changed_addresses: BTreeMap<u64, String>,
     /// The paths that differed from the registry at startup, by drive.
-    pub(crate) changed_paths: BTreeMap<u16, PathBuf>,
+    pub changed_paths: BTreeMap<u16, PathBuf>,
 }
 
 impl Arguments {
@@ -91,7 +94,7 @@ impl Arguments {
     }
 
     /// Returns `registry` with the changed addresses and paths.
-    pub(crate) fn rename(&self, registry: &Registry) -> Registry {
+    pub fn rename(&self, registry: &Registry) -> Registry {
         let mut renamed = registry.clone();
         renamed.nodes.extend(self.changed_addresses.clone());
         for (drive, path) in &self.changed_paths {
@@ -101,7 +104,7 @@ impl Arguments {
     }
 
     /// Returns the numbers of the named drives, including removed ones, and the unknown names.
-    pub(crate) fn look_up(&self, registry: &Registry) -> (BTreeSet<u16>, BTreeSet<&DriveName>) {
+    pub fn look_up(&self, registry: &Registry) -> (BTreeSet<u16>, BTreeSet<&DriveName>) {
         let numbers = self.rename(registry).numbers();
         (
             self.names()

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use super::{Argument, DriveGroup, DriveName, Registry};
-use crate::drives::state_init::SINGLE_NODE_ID;
+use crate::registry::arguments::{Argument, DriveName};
+use crate::registry::{DriveGroup, Registry, SINGLE_NODE_ID};
 
 /// The highest node number that fits into a Raft member ID.
 const NODE_MAX: u64 = 0xffff;
@@ -17,10 +17,7 @@ impl Registry {
     /// # Errors
     ///
     /// Returns a message for the operator if a drive conflicts with another one.
-    pub(crate) fn with_added(
-        &self,
-        arguments: &[Argument],
-    ) -> Result<(Self, Vec<(u16, u64)>), String> {
+    pub fn with_added(&self, arguments: &[Argument]) -> Result<(Self, Vec<(u16, u64)>), String> {
         let mut next = self.next_edit();
         let mut added = Vec::new();
         for argument in arguments {
@@ -62,7 +59,7 @@ impl Registry {
 
     /// Like [`Self::with_added`], for the server's own arguments. Skips removed drives, and marks the
     /// groups of the new ones for an automatic plan.
-    pub(crate) fn with_appended(&self, arguments: &[Argument]) -> Result<Self, String> {
+    pub fn with_appended(&self, arguments: &[Argument]) -> Result<Self, String> {
         let numbers = self.numbers();
         let mut arguments = arguments.to_vec();
         for argument in &mut arguments {
@@ -85,7 +82,7 @@ impl Registry {
     }
 
     /// Gives each group the text of the argument that names exactly its drives, if there is one.
-    pub(crate) fn name_groups(&mut self, arguments: &[Argument]) {
+    pub fn name_groups(&mut self, arguments: &[Argument]) {
         let numbers = self.numbers();
         for argument in arguments {
             let named: Option<BTreeSet<u16>> = argument
@@ -138,7 +135,7 @@ impl Registry {
     ///
     /// Returns a message for the operator if a cluster would be left with one node, other than its
     /// first: a single node always has that number.
-    pub(crate) fn with_removed(&self, drives: &BTreeSet<u16>) -> Result<Self, String> {
+    pub fn with_removed(&self, drives: &BTreeSet<u16>) -> Result<Self, String> {
         let mut next = self.next_edit();
         next.removed_drives.extend(drives);
         next.groups.retain_mut(|group| {

@@ -8,7 +8,7 @@ use drive::{BootstrapFile, Identity, inspect};
 use sha2::{Digest, Sha256};
 
 use super::Registry;
-use crate::drives::discovery::{INSPECT_TIMEOUT, drive_format, run_parallel};
+use crate::directories::{INSPECT_TIMEOUT, drive_format, run_parallel};
 
 /// The start of a registry file. The checksum follows, and then the other JSON members.
 const FILE_PREFIX: &str = "{\"check\":\"";
@@ -71,7 +71,7 @@ pub(crate) fn write_registry(path: &Path, text: &str) -> bool {
 }
 
 /// Like [`write_registry`], for a directory that a starting node is about to format.
-pub(crate) fn write_initial_registry(path: &Path, text: &str) -> bool {
+pub fn write_initial_registry(path: &Path, text: &str) -> bool {
     let written = BootstrapFile::Registry.write_before_format(path, &encode_registry_file(text));
     log_failure(path, written)
 }

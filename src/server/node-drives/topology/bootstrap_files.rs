@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_state::{ClusterState, Command, KeysChange};
-use drive::{BootstrapFile, Drive, DriveFormat, PathState};
+use drive::{BootstrapFile, Drive, PathState};
 use futures_util::future::{BoxFuture, join};
 use kms::UsedMasterKeys;
 use tokio::sync::watch;
@@ -13,10 +13,11 @@ use tokio::task::spawn_blocking;
 use tokio::time::{interval, timeout};
 use types::DriveId;
 
-use crate::drives::discovery::inspect::run_parallel;
-use crate::drives::discovery::required_keys::last_rewrap;
-use crate::drives::discovery::{OPEN_TIMEOUT, Topology, update_secret_copies};
-use crate::drives::drive_handle::DriveHandle;
+use crate::directories::{OPEN_TIMEOUT, run_parallel};
+use crate::drive_handle::DriveHandle;
+use crate::topology::Topology;
+use crate::topology::required_keys::last_rewrap;
+use crate::topology::secret_store::update_secret_copies;
 
 /// Interval for retrying failed writes and checking for reattached drives.
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
@@ -76,7 +77,7 @@ pub fn maintain_bootstrap_files(
 
 /// Adds the built-in key versions on this node's drives to the cluster state, if a restore or a
 /// recovery has dropped them. Returns whether the state has all of them now.
-pub(crate) fn reinstate_key_versions<'a>(
+pub fn reinstate_key_versions<'a>(
     topology: &'a Topology,
     cluster_state: &'a ClusterState,
 ) -> BoxFuture<'a, bool> {
@@ -118,21 +119,6 @@ pub fn flush_bootstrap_files<'a>(
         // Failures are already logged.
         let _ = timeout(FINAL_FLUSH_TIMEOUT, join(persisted, stored)).await;
     })
-}
-
-/// Runs `op` on unopened drives in parallel, and omits those that time out.
-pub(super) fn map_drives<T: Send + 'static>(
-    drives: &[(&Path, &DriveFormat)],
-    op: impl Fn(&Path, &DriveFormat) -> T + Clone + Send + 'static,
-) -> Vec<T> {
-    let work = |(path, drive): &(&Path, &DriveFormat)| {
-        let path = path.to_path_buf();
-        let drive = DriveFormat::clone(drive);
-        let op = op.clone();
-        move || op(&path, &drive)
-    };
-    let results = run_parallel(drives.iter().map(work).collect(), OPEN_TIMEOUT);
-    results.into_iter().flatten().collect()
 }
 
 /// Writes a bootstrap file, or removes it if `bytes` is empty. Returns whether that succeeded.

@@ -1,17 +1,20 @@
 //! The part of the topology that changes when drives and nodes are added or removed online.
 
 use std::collections::BTreeMap;
+use std::path::Path;
 use std::sync::{Arc, OnceLock};
 
 use cluster_state::{MirrorMembers, NodeConfig};
 use drive::Drive;
+use futures_util::future::BoxFuture;
 use server_config::NodeAddress;
 use types::NodeId;
 
-use crate::cluster::registry::{DriveGroup, NO_NODE, Registry};
-use crate::drives::discovery::Topology;
-use crate::drives::drive_handle::{DriveHandle, unidentified};
-use crate::drives::offline_drive::OfflineDrive;
+use crate::deployment_record::record_registry;
+use crate::drive_handle::{DriveHandle, unidentified};
+use crate::offline_drive::OfflineDrive;
+use crate::registry::{DriveGroup, NO_NODE, Registry, write_registry};
+use crate::topology::Topology;
 
 /// The drives and nodes under one registry.
 ///
@@ -40,7 +43,7 @@ impl Topology {
     }
 
     /// Returns the newest registry that this node knows.
-    pub(crate) fn registry(&self) -> &Registry {
+    pub fn registry(&self) -> &Registry {
         &self.newest().registry
     }
 
@@ -90,7 +93,7 @@ impl Topology {
     }
 
     /// Returns whether a start finds one of these local drives, through its arguments or its record.
-    pub(crate) fn can_start_from(&self, drives: &[u16]) -> bool {
+    pub fn can_start_from(&self, drives: &[u16]) -> bool {
         let mut handles = drives.iter().filter_map(|drive| self.drive(*drive));
         self.record_dir.is_some()
             || handles.any(|handle| {
@@ -102,7 +105,7 @@ impl Topology {
 
     /// Returns the local drives that must not be unplugged or removed even if they are empty, each with
     /// cause and remedy.
-    pub(crate) fn pinned_drives(&self) -> Vec<(u16, String)> {
+    pub fn pinned_drives(&self) -> Vec<(u16, String)> {
         let is_argument = |handle: &DriveHandle| {
             self.arguments
                 .local_paths()
@@ -131,21 +134,24 @@ impl Topology {
     }
 
     /// Reads from the local drives which of them are [`Self::state_drives`].
-    pub(crate) async fn load_state_drives(&self) {
-        let members = MirrorMembers::read(&self.drives(), &self.cipher).await;
-        for handle in self.local_handles() {
-            handle.set_stores_state(members.contains(&handle.identity()));
-        }
+    pub fn load_state_drives(&self) -> BoxFuture<'_, ()> {
+        Box::pin(async move {
+            let members = MirrorMembers::read(&self.drives(), &self.cipher).await;
+            for handle in self.local_handles() {
+                handle.set_stores_state(members.contains(&handle.identity()));
+            }
+        })
     }
 
-    pub(crate) fn raft_nodes(&self) -> BTreeMap<u64, NodeConfig> {
+    /// Returns [`Self::addresses`] in the form that Raft uses.
+    pub fn raft_nodes(&self) -> BTreeMap<u64, NodeConfig> {
         let config = |(node, address): (NodeId, String)| (node.as_u64(), NodeConfig { address });
         self.addresses().into_iter().map(config).collect()
     }
 
     /// Adds and removes drives and nodes if `registry` is newer. Returns the new handles, which are
     /// offline. Only one task may call this.
-    pub(crate) fn apply_registry(&self, registry: Registry) -> Vec<Arc<DriveHandle>> {
+    pub fn apply_registry(&self, registry: Registry) -> Vec<Arc<DriveHandle>> {
         let current = self.newest();
         let mut added = Vec::new();
         if registry.version() <= current.registry.version() {
@@ -188,5 +194,22 @@ impl Topology {
             })
         });
         added
+    }
+}
+
+impl Topology {
+    /// Writes a registry to the open drives and the record. Returns whether most of those drives
+    /// have it. Blocks.
+    pub fn store_registry(&self, registry: &Registry) -> bool {
+        let written = self.on_open_drives(|_| {
+            let text = registry.to_json();
+            move |path: &Path| write_registry(path, &text)
+        });
+        if let Some(directory) = &self.record_dir {
+            let drives = self.local_handles().map(|handle| handle.path());
+            record_registry(directory, registry, &Vec::from_iter(drives));
+        }
+        let written = written.into_iter().flatten();
+        2 * written.clone().filter(|written| *written).count() > written.count()
     }
 }

@@ -14,8 +14,9 @@ use cluster_state::{ClusterSecret, SecretHistory, SecretVersion};
 use drive::{BootstrapFile, DriveFormat};
 use serde::{Deserialize, Serialize};
 
-use crate::drives::discovery::Topology;
-use crate::drives::discovery::bootstrap_files::{map_drives, write};
+use crate::directories::map_drives;
+use crate::topology::Topology;
+use crate::topology::bootstrap_files::write;
 
 /// The name of the copy in the state directory.
 const COPY_NAME: &str = "cluster-secret-history";
@@ -80,7 +81,7 @@ pub(super) fn needs_unknown_secret(drive: &Path, history: &SecretHistory) -> boo
 
 /// Why a secret does not open the drives.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Refusal {
+pub enum Refusal {
     /// It is of another deployment, or of a rotation that the drives have missed.
     Unknown,
     /// A rotation has replaced the drives' secret, and this is not the new one.
@@ -88,7 +89,7 @@ pub(crate) enum Refusal {
 }
 
 /// What a node's drives reveal about the secret that opens them.
-pub(crate) struct SecretCheck {
+pub struct SecretCheck {
     formats: Vec<DriveFormat>,
     files: Vec<HistoryFile>,
 }
@@ -96,7 +97,7 @@ pub(crate) struct SecretCheck {
 impl SecretCheck {
     /// Reads `drives`, which belong to one deployment, and the copy in the state directory. `received`
     /// is an encrypted history from elsewhere, in hexadecimal, or empty. Blocks.
-    pub(super) fn read(
+    pub(crate) fn read(
         drives: &[(&Path, &DriveFormat)],
         state_dir: Option<&Path>,
         received: &str,
@@ -120,7 +121,7 @@ impl SecretCheck {
     }
 
     /// Returns the history whose current secret is `secret`, if it opens the drives.
-    pub(crate) fn open(&self, secret: &ClusterSecret) -> Result<SecretHistory, Refusal> {
+    pub fn open(&self, secret: &ClusterSecret) -> Result<SecretHistory, Refusal> {
         let opens_drives = |history: &SecretHistory| {
             let key = history.first().drive_secret();
             self.formats.is_empty() || self.formats.iter().any(|it| it.is_encrypted_with(&key))
@@ -143,7 +144,7 @@ impl SecretCheck {
 
 impl Topology {
     /// Brings the file of each open drive up to date. Blocks. Returns whether all succeeded.
-    pub(crate) fn persist_history(&self) -> bool {
+    pub fn persist_history(&self) -> bool {
         let _exclusive = self.pending_secret.lock();
         let history = self.cipher.history();
         let written = history.is_rotated().then(|| {

@@ -10,8 +10,8 @@ use layout::Layout;
 use parking_lot::Mutex;
 use placement::{ConfiguredParity, StorageClasses};
 
-use crate::drives::discovery::Topology;
-use crate::drives::drive_handle::DriveHandle;
+use crate::drive_handle::DriveHandle;
+use crate::topology::Topology;
 
 /// The rows of the last layout, so that a probe does not derive them again.
 #[derive(Default)]
@@ -79,7 +79,7 @@ impl LayoutView {
     }
 
     /// Returns the state of each drive, by number. Removed drives are offline.
-    pub(crate) fn states(&self) -> Vec<DriveState> {
+    pub fn states(&self) -> Vec<DriveState> {
         let mut states = Vec::new();
         for (drive, handle) in self.drives() {
             states.resize(drive.into(), DriveState::Offline);

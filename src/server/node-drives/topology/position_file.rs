@@ -10,8 +10,8 @@ use cluster_state::{PositionStore, RaftPosition};
 use futures_util::future::BoxFuture;
 use tokio::task::spawn_blocking;
 
-use crate::drives::discovery::Topology;
-use crate::drives::discovery::deployment_record::write_json;
+use crate::deployment_record::write_json;
+use crate::topology::Topology;
 
 struct PositionFile {
     path: PathBuf,
@@ -62,7 +62,7 @@ impl Topology {
     }
 
     /// Returns the store for the Raft position, unless this node has no directory for it.
-    pub(crate) fn position_store(&self) -> Option<Arc<dyn PositionStore>> {
+    pub fn position_store(&self) -> Option<Arc<dyn PositionStore>> {
         Some(Arc::new(PositionFile {
             path: self.position_path()?,
             is_failing: Arc::default(),
@@ -74,7 +74,7 @@ impl Topology {
     /// # Errors
     ///
     /// Fails if the file exists and cannot be removed.
-    pub(crate) fn reset_position(&self) -> io::Result<()> {
+    pub fn reset_position(&self) -> io::Result<()> {
         let path = self.position_path().filter(|path| path.exists());
         path.as_deref().map_or(Ok(()), remove)
     }

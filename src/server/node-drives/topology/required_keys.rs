@@ -17,37 +17,13 @@ use kms::{StaticKeys, UsedMasterKeys, newest_key_path};
 use parking_lot::Mutex;
 use server_config::KmsConfig;
 
-use crate::drives::discovery::Topology;
-use crate::drives::discovery::bootstrap_files::{map_drives, write};
-use crate::drives::discovery::history_file::needs_unknown_secret;
+use crate::directories::map_drives;
+use crate::error::MissingKey;
+use crate::topology::Topology;
+use crate::topology::bootstrap_files::write;
+use crate::topology::history_file::needs_unknown_secret;
 
 const RECORD_NAME: &[u8] = b"sarsen.keys";
-
-/// A master key that stored objects depend on is not configured, or may not be.
-#[derive(Debug, thiserror::Error)]
-pub enum MissingKey {
-    /// The key is on the list.
-    #[error(
-        "objects need the master key {path}, but {reason}; configure the key until `admin kms \
-         rewrap` has succeeded, or accept the loss of those objects with SARSEN_KMS_LOST_KEYS={all}"
-    )]
-    Listed {
-        /// The first missing key.
-        path: String,
-        /// What the configuration lacks.
-        reason: String,
-        /// All missing keys, separated by commas.
-        all: String,
-    },
-    /// No drive has an intact list.
-    #[error(
-        "{}/sarsen.keys is unreadable or damaged, and no other drive of this node has an intact \
-         list of the master keys that objects need; repair the file, or check that all of those \
-         keys are configured and then rename it on each drive",
-        .0.display()
-    )]
-    ListUnreadable(PathBuf),
-}
 
 /// The master keys in use, as far as this node knows.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -71,7 +47,7 @@ enum StoredKeys {
 
 impl RequiredKeys {
     /// Reads and merges the files of `drives`, skipping damaged ones.
-    pub(super) fn load(drives: &[(&Path, &DriveFormat)], cipher: &StateCipher) -> Self {
+    pub(crate) fn load(drives: &[(&Path, &DriveFormat)], cipher: &StateCipher) -> Self {
         let cipher = cipher.clone();
         let read =
             move |path: &Path, _: &DriveFormat| (path.to_owned(), Self::read_file(path, &cipher));
@@ -184,7 +160,7 @@ impl RequiredKeys {
 
     /// Checks that each required key is configured or explicitly abandoned, and drops the abandoned
     /// ones. Key servers are not contacted, because they may be down.
-    pub(super) fn check_configured(mut self, keys: &KmsConfig) -> Result<Self, MissingKey> {
+    pub(crate) fn check_configured(mut self, keys: &KmsConfig) -> Result<Self, MissingKey> {
         if let Some(drive) = self.unreadable {
             return Err(MissingKey::ListUnreadable(drive));
         }
@@ -260,12 +236,12 @@ impl Topology {
     }
 
     /// Returns whether this node's drives record the use of a static key or a key server.
-    pub(crate) fn has_used_master_keys(&self) -> bool {
+    pub fn has_used_master_keys(&self) -> bool {
         !self.required_keys.lock().used.is_empty()
     }
 
     /// Returns every built-in key version that this node has read from its drives or written there.
-    pub(crate) fn persisted_key_versions(&self) -> KeyVersions {
+    pub fn persisted_key_versions(&self) -> KeyVersions {
         self.required_keys.lock().versions.clone()
     }
 }
@@ -277,7 +253,7 @@ mod tests {
     use cluster_state::RewrapProgress;
 
     use super::*;
-    use crate::drives::fixture::{DRIVES, TestNode};
+    use crate::fixture::{DRIVES, TestNode};
 
     fn used_keys(pairs: &[(&str, u64)]) -> UsedMasterKeys {
         let pair = |(path, generation): &(&str, u64)| ((*path).to_owned(), *generation);

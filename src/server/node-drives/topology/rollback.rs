@@ -8,9 +8,9 @@ use std::sync::Arc;
 use drive::{Drive, LocalDrive, Options, RebuildState};
 use futures_util::future::{BoxFuture, join_all};
 
-use crate::drives::discovery::deployment_record::write_json;
-use crate::drives::discovery::{Topology, open_drive};
-use crate::drives::drive_handle::{DriveHandle, close};
+use crate::deployment_record::write_json;
+use crate::drive_handle::{DriveHandle, close, open_drive};
+use crate::topology::Topology;
 
 /// More batches than a drive writes in weeks.
 const POSITION_JUMP: u64 = 1 << 32;
@@ -51,7 +51,7 @@ pub fn reopen_rolled_back(topology: &Topology) {
 }
 
 /// Starts a run on each local drive, so that peers which respond later can still expose a rollback.
-pub(crate) fn start_runs(topology: &Topology) -> BoxFuture<'_, ()> {
+pub fn start_runs(topology: &Topology) -> BoxFuture<'_, ()> {
     Box::pin(async move {
         let drives = topology.open_drives();
         join_all(drives.iter().map(|drive| start_run(drive))).await;
@@ -69,7 +69,7 @@ pub(crate) fn start_run(drive: &LocalDrive) -> BoxFuture<'_, ()> {
 
 /// Like [`reopen_rolled_back`], for peers that became reachable after Raft started writing. The
 /// drives must not have served requests since [`start_runs`].
-pub(crate) fn demote_rolled_back(topology: &Topology) -> BoxFuture<'_, ()> {
+pub fn demote_rolled_back(topology: &Topology) -> BoxFuture<'_, ()> {
     Box::pin(async move {
         for handle in topology.local_handles() {
             let seen = positions_seen_by_peers(topology, handle.number());
@@ -106,7 +106,7 @@ pub(crate) fn has_lost_run(topology: &Topology, drive: &LocalDrive) -> bool {
 /// # Errors
 ///
 /// Fails if the drive cannot be written.
-pub(crate) fn accept_stale_drive(drive: &LocalDrive) -> BoxFuture<'_, Result<(), drive::Error>> {
+pub fn accept_stale_drive(drive: &LocalDrive) -> BoxFuture<'_, Result<(), drive::Error>> {
     Box::pin(async move {
         let position = drive.log_positions().0.saturating_add(POSITION_JUMP);
         drive.advance_log_past(position).await?;

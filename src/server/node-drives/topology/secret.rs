@@ -1,7 +1,6 @@
 //! Finds the cluster secret, which is required to open the drives, and decides where to keep it.
 
 use std::fmt;
-use std::io;
 use std::path::{Path, PathBuf};
 
 use cluster_state::ClusterSecret;
@@ -9,51 +8,15 @@ use drive::DriveFormat;
 use server_config::{Config, RemoteNode};
 use server_host::secret::Secret;
 
-use crate::drives::discovery::bootstrap_files::map_drives;
-use crate::drives::discovery::deployment_record::{
+use crate::deployment_record::{
     DeploymentRecord, absolute_paths, find_directory, find_former_directories, resolve,
 };
-use crate::drives::discovery::history_file::{Refusal, SecretCheck};
-use crate::drives::discovery::secret_copies::{self, NodeShare, Shortfall};
-use crate::drives::discovery::secret_file::{self, FILE_NAME};
-use crate::drives::discovery::shares;
-
-/// An error in loading the cluster secret.
-#[derive(Debug, thiserror::Error)]
-pub enum SecretError {
-    /// Neither the state directory nor this node's drives yield the secret.
-    #[error(
-        "the cluster secret of this deployment is not in {file}, and {shortfall}: {}, or set \
-         SARSEN_STATE_DIR to a directory with its `cluster-secret` file",
-        shortfall.remedy()
-    )]
-    Unavailable {
-        /// The file in the state directory, and what is wrong with it if it exists.
-        file: String,
-        /// What is wrong with the copy on the drives.
-        shortfall: Shortfall,
-    },
-    /// The configured secret belongs to another deployment.
-    #[error(
-        "the cluster secret in SARSEN_CLUSTER_SECRET does not decrypt the drives: it belongs to \
-         another deployment, or to a rotation that this node has missed"
-    )]
-    Mismatch,
-    /// The drives need a newer secret than the configured one, or the one that a peer has sent.
-    #[error(
-        "the cluster secret of these drives was replaced by a rotation: set SARSEN_CLUSTER_SECRET to \
-         the new one, or start a node that has it"
-    )]
-    Outdated,
-    /// The file that should supply the secret of a new deployment cannot be read.
-    #[error("{}: {source}", path.display())]
-    StateDirectory {
-        /// The file.
-        path: PathBuf,
-        /// The underlying error.
-        source: io::Error,
-    },
-}
+use crate::directories::map_drives;
+use crate::error::{SecretError, Shortfall};
+use crate::topology::history_file::{Refusal, SecretCheck};
+use crate::topology::secret_copies::NodeShare;
+use crate::topology::secret_file::FILE_NAME;
+use crate::topology::{secret_copies, secret_file, shares};
 
 /// Where a node keeps the unencrypted cluster secret.
 #[derive(Debug, Clone)]
@@ -91,19 +54,19 @@ impl From<Refusal> for SecretError {
 }
 
 /// The places in which a starting node looks for the cluster secret.
-pub(crate) struct SecretSources {
+pub struct SecretSources {
     configured: Option<ClusterSecret>,
     /// The state directory, or by default the node's directory in the home directory.
     directory: Option<PathBuf>,
     /// Whether the operator has named `directory`.
-    pub(super) has_state_dir: bool,
+    pub(crate) has_state_dir: bool,
     home_dir: Option<PathBuf>,
     /// The configured root password.
-    pub(crate) password: Option<Secret>,
+    pub password: Option<Secret>,
 }
 
 impl SecretSources {
-    pub(super) fn new(config: &Config, record: &DeploymentRecord) -> Self {
+    pub(crate) fn new(config: &Config, record: &DeploymentRecord) -> Self {
         let configured = config.cluster_secret.as_ref();
         Self {
             configured: configured.map(|secret| ClusterSecret::from_bytes(*secret.expose())),
@@ -119,7 +82,7 @@ impl SecretSources {
     }
 
     /// Returns the secret from the configuration or the state directory, without verifying it.
-    pub(crate) fn unverified(&self) -> Option<ClusterSecret> {
+    pub fn unverified(&self) -> Option<ClusterSecret> {
         let from_file = || secret_file::read(&self.file()?).ok()?;
         self.configured.clone().or_else(from_file)
     }
@@ -130,7 +93,7 @@ impl SecretSources {
     /// # Errors
     ///
     /// Fails if the file in the state directory cannot be read.
-    pub(crate) fn preset(&self) -> Result<Option<ClusterSecret>, SecretError> {
+    pub fn preset(&self) -> Result<Option<ClusterSecret>, SecretError> {
         match self.file().filter(|_| self.has_state_dir) {
             Some(path) if self.configured.is_none() => secret_file::read(&path)
                 .map_err(|source| SecretError::StateDirectory { path, source }),
@@ -140,7 +103,7 @@ impl SecretSources {
 
     /// Loads and verifies the secret of `drives`, which belong to one deployment. Writes nothing.
     /// Blocks.
-    pub(super) fn find(
+    pub(crate) fn find(
         &self,
         drives: &[(&Path, &DriveFormat)],
         check: &SecretCheck,
@@ -202,7 +165,7 @@ impl SecretSources {
 
     /// Stores the secret in the state directory, unless it is configured. Returns where it is safe.
     /// `drives` are the node's drive directories that respond. Blocks.
-    pub(super) fn persist(&self, secret: &ClusterSecret, drives: &[PathBuf]) -> SecretLocation {
+    pub(crate) fn persist(&self, secret: &ClusterSecret, drives: &[PathBuf]) -> SecretLocation {
         if self.configured.is_some() {
             return SecretLocation::Configured;
         }
@@ -235,7 +198,7 @@ fn read_drive_shares(drives: &[(&Path, &DriveFormat)]) -> Vec<secret_copies::Dri
 }
 
 /// Reconstructs this node's shares of the secret from its unopened drives. Blocks.
-pub(crate) fn read_node_shares(drives: &[(&Path, &DriveFormat)]) -> Vec<NodeShare> {
+pub fn read_node_shares(drives: &[(&Path, &DriveFormat)]) -> Vec<NodeShare> {
     secret_copies::combine_drives(&read_drive_shares(drives))
 }
 

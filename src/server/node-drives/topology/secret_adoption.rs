@@ -12,7 +12,8 @@ use std::time::{Duration, Instant};
 use cluster_state::{ClusterSecret, Credential, SecretHistory, State};
 use drive::FormatLevel;
 
-use crate::drives::discovery::{SecretLocation, Topology};
+use crate::topology::Topology;
+use crate::topology::secret::SecretLocation;
 
 /// How long a node waits for the next step of a rotation before it assumes that it has failed.
 const PENDING_TTL: Duration = Duration::from_secs(60);
@@ -35,7 +36,7 @@ pub enum AdoptionStep {
 
 impl Topology {
     /// Whether the operator supplies the cluster secret.
-    pub(crate) fn is_secret_configured(&self) -> bool {
+    pub fn is_secret_configured(&self) -> bool {
         matches!(self.secret_location, SecretLocation::Configured)
     }
 
@@ -45,7 +46,7 @@ impl Topology {
     /// # Errors
     ///
     /// Returns the cause, as one line.
-    pub(crate) fn adopt_secrets(
+    pub fn adopt_secrets(
         &self,
         offered: &SecretHistory,
         root: &Credential,

@@ -14,6 +14,8 @@ use drive::BootstrapFile;
 use types::{DeploymentId, NodeId};
 use zeroize::Zeroizing;
 
+use crate::error::Shortfall;
+
 const SALT_LABEL: &str = "sarsen secret copy salt v1";
 const CHECKSUM_LABEL: &str = "sarsen secret copies v1";
 /// The number of distinct shares. Further holders repeat them.
@@ -75,20 +77,20 @@ impl CopyId {
 
 /// A node's share of a copy.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct NodeShare {
+pub struct NodeShare {
     copy: CopyId,
     share: Share,
 }
 
 impl NodeShare {
     /// Encodes shares for a peer.
-    pub(crate) fn encode_all(shares: &[Self]) -> Vec<u8> {
+    pub fn encode_all(shares: &[Self]) -> Vec<u8> {
         let encode = |share: &Self| [share.copy.encode(), share.share.encode()].concat();
         shares.iter().flat_map(encode).collect()
     }
 
     /// Reverses [`Self::encode_all`], and omits invalid shares.
-    pub(crate) fn decode_all(bytes: &[u8]) -> Vec<Self> {
+    pub fn decode_all(bytes: &[u8]) -> Vec<Self> {
         let decode = |bytes: &[u8]| {
             let (copy, share) = CopyId::decode(bytes)?;
             let share = Share::decode(share)?;
@@ -190,40 +192,9 @@ pub(super) fn combine_drives(shares: &[DriveShare]) -> Vec<NodeShare> {
     combined
 }
 
-/// Why the copies on the drives do not yield the cluster secret.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Shortfall {
-    /// No drive has a share.
-    #[error("the drives hold no copy of it")]
-    NoCopy,
-    /// Drives or nodes are missing.
-    #[error("too few shares on the drives are readable to reconstruct it")]
-    TooFewShares,
-    /// The copy is encrypted, and no root credential is configured.
-    #[error("its copy on the drives needs the root password")]
-    NoPassword,
-    /// The copy is encrypted under another password.
-    #[error("the root password does not decrypt its copy on the drives")]
-    WrongPassword,
-}
-
-impl Shortfall {
-    /// Returns what makes the copy on the drives usable, or else replaces it.
-    pub(crate) fn remedy(self) -> &'static str {
-        match self {
-            Self::NoCopy => "set SARSEN_CLUSTER_SECRET if the deployment was started with it",
-            Self::TooFewShares => "attach the missing drives and start the other nodes",
-            Self::NoPassword | Self::WrongPassword => {
-                "set SARSEN_ROOT_USER and SARSEN_ROOT_PASSWORD to the credential that was last in \
-                 effect"
-            }
-        }
-    }
-}
-
 /// Returns the first secret among the copies that `is_valid` accepts. Blocks for each encrypted
 /// copy that it has to try.
-pub(crate) fn recover(
+pub fn recover(
     shares: &[NodeShare],
     password: Option<&str>,
     is_valid: impl Fn(&ClusterSecret) -> bool,

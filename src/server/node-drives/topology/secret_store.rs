@@ -19,11 +19,12 @@ use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
 use types::DeploymentId;
 
-use crate::drives::discovery::secret_copies::{
+use crate::drive_handle::DriveHandle;
+use crate::topology::secret::SecretLocation;
+use crate::topology::secret_copies::{
     DriveShare, Placement, Plan, Relevance, encode_file, read_file,
 };
-use crate::drives::discovery::{SecretLocation, Topology, bootstrap_files, secret_file};
-use crate::drives::drive_handle::DriveHandle;
+use crate::topology::{Topology, bootstrap_files, secret_file};
 
 /// Interval for checking the drives and the peers for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -33,7 +34,7 @@ const GENERATION_LABEL: &str = "sarsen stored secret generation v1";
 
 /// What a node knows about the copies of the secret that it stores.
 #[derive(Default)]
-pub(crate) struct SecretStore {
+pub struct SecretStore {
     /// Whether release 0.1 would need shares on the drives to start this node.
     needs_level_9_shares: bool,
     /// Held while the copies are rewritten.
@@ -50,7 +51,7 @@ pub(crate) struct SecretStore {
 }
 
 impl SecretStore {
-    pub(super) fn new(needs_level_9_shares: bool) -> Self {
+    pub(crate) fn new(needs_level_9_shares: bool) -> Self {
         Self {
             needs_level_9_shares,
             ..Self::default()
@@ -58,12 +59,12 @@ impl SecretStore {
     }
 
     /// Returns the value that tells the peers which copies this node has stored its part of.
-    pub(crate) fn generation(&self) -> String {
+    pub fn generation(&self) -> String {
         self.generation.lock().clone()
     }
 
     /// Starts taking the peers' generations from gossip.
-    pub(crate) fn follow(&self, members: &Arc<Membership>) {
+    pub fn follow(&self, members: &Arc<Membership>) {
         // Called once per process.
         let _ = self.members.set(Arc::downgrade(members));
     }
@@ -71,15 +72,15 @@ impl SecretStore {
 
 /// The outcome of [`Topology::store_secret`].
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(crate) struct Stored {
+pub struct Stored {
     /// Whether all writes to the state directory and the open drives succeeded.
-    pub(crate) is_written: bool,
+    pub is_written: bool,
     /// Whether enough drives and nodes have the current copies, so that older ones were removed.
     pub(crate) is_confirmed: bool,
 }
 
 /// Stores the secret under the root password in the cluster state.
-pub(crate) fn update_secret_copies<'a>(
+pub fn update_secret_copies<'a>(
     topology: &'a Arc<Topology>,
     cluster_state: &'a ClusterState,
 ) -> BoxFuture<'a, Stored> {
@@ -370,7 +371,7 @@ impl Topology {
     }
 
     /// Returns whether the drives reveal the secret without the root password, given enough of them.
-    pub(crate) fn has_secret_on_drives(&self) -> bool {
+    pub fn has_secret_on_drives(&self) -> bool {
         let store = &self.secret_store;
         matches!(self.secret_location, SecretLocation::Drives { .. })
             || store.has_level_9_shares.load(Ordering::Relaxed)

@@ -12,8 +12,8 @@ use cluster_state::Share;
 use drive::{BootstrapFile, Drive, DriveFormat};
 use types::DeploymentId;
 
-use crate::drives::discovery::{Topology, bootstrap_files};
-use crate::drives::drive_handle::DriveHandle;
+use crate::drive_handle::DriveHandle;
+use crate::topology::{Topology, bootstrap_files};
 
 fn checksum(deployment: DeploymentId, shares: &[u8]) -> [u8; 32] {
     let all = [&deployment.to_bytes()[..], shares].concat();

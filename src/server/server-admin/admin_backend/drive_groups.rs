@@ -13,10 +13,11 @@ use admin_types::pools::{
 };
 use cluster_state::Command;
 use layout::{DriveRole, Edits, Layout, LayoutChange, Progress, RelocationStats};
+use node_drives::registry::DriveGroup;
+use node_drives::sharing::space_shares;
 use s3_types::S3Error;
-use server_node::cluster::{DriveGroup, is_group_drained};
-use server_node::drives::sharing::space_shares;
 use server_node::layout_planning::{apply_edits, run_planner};
+use server_node::registry_admin::is_group_drained;
 
 use super::ClusterAdmin;
 use super::layouts::{cancel_plan, describe_drives, local_status, map_planning_error};

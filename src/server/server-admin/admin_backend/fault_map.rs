@@ -9,9 +9,9 @@ use admin_types::info::{FaultTolerance, Tolerance};
 use auth::Action;
 use drive::{Drive, Status};
 use health::{Health, assess};
+use node_drives::drive_handle::DriveHandle;
+use node_drives::sharing::{drives_per_disk, space_shares};
 use s3_types::S3Error;
-use server_node::drives::drive_handle::DriveHandle;
-use server_node::drives::sharing::{drives_per_disk, space_shares};
 use types::{NodeId, ObjectKey};
 
 use super::ClusterAdmin;

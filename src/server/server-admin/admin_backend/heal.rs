@@ -11,9 +11,9 @@ use admin_types::heal::{
     ItemState, SetHealStatus,
 };
 use admin_types::info::{DriveInfo, RebuildProgress};
+use node_join::ServingStatus;
 use proto::{Convert, admin as pb};
 use s3_types::{ErrorCode, S3Error};
-use server_node::cluster::ServingStatus;
 
 use super::ClusterAdmin;
 use super::info::drive_info;

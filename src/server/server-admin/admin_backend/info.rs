@@ -13,10 +13,10 @@ use admin_types::info::{
     StatusById, StorageInfo,
 };
 use cluster_state::State;
+use node_drives::sharing::drives_per_disk;
 use placement::StorageClasses;
 use s3_types::{ErrorCode, S3Error};
 use server_node::bucket_usage::UsageSnapshot;
-use server_node::drives::sharing::drives_per_disk;
 use tokio::time::timeout;
 use types::{BucketUsage, NodeId};
 

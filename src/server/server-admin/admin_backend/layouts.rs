@@ -16,13 +16,13 @@ use layout::{DriveRole, LayoutChange, PreviewError};
 use placement::PlanError;
 use proto::admin::FactsRequest;
 use s3_types::{ErrorCode, S3Error};
-use server_node::cluster::{
-    RegistryError, add_endpoints, is_safe_to_unplug, pinned_drives, remove_drives,
-};
 use server_node::layout_facts::{check_space_to_cancel, observe};
 use server_node::layout_planning::{PlanningError, run_planner};
 use server_node::local_node::LayoutReport;
 use server_node::node_facts::NodeFacts;
+use server_node::registry_admin::{
+    RegistryError, add_endpoints, is_safe_to_unplug, pinned_drives, remove_drives,
+};
 use server_node::reprotection::Exemption;
 use tokio::time::{Instant, sleep};
 use types::NodeId;

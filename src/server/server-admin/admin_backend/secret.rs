@@ -17,10 +17,12 @@ use cluster_state::{
     SecretHistory, SecretRotation, SecretVersion, State,
 };
 use futures_util::future::join_all;
+use node_drives::topology::AdoptionStep;
+use node_join::SecretUpdate;
 use proto::admin as pb;
 use s3_types::{ErrorCode, S3Error};
 use server_config::SecretBytes;
-use server_node::secret_update::{AdoptionStep, SecretUpdate, secret_report};
+use server_node::secret_report::secret_report;
 use types::NodeId;
 
 use super::ClusterAdmin;

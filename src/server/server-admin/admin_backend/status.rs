@@ -5,11 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use cluster_state::State;
 use drive::{Drive as _, Status};
 use membership::{NodeDriveStatus, NodeStatus};
+use node_drives::drive_handle::DriveHandle;
+use node_drives::sharing::{SpaceShare, space_shares};
+use node_drives::status::drive_report;
+use node_join::ServingStatus;
 use server_node::bucket_usage::UsageSnapshot;
-use server_node::cluster::ServingStatus;
-use server_node::drives::drive_handle::DriveHandle;
-use server_node::drives::sharing::{SpaceShare, space_shares};
-use server_node::drives::status::drive_report;
 use types::NodeId;
 
 use super::ClusterAdmin;

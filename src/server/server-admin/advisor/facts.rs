@@ -7,7 +7,7 @@ use admin_types::jobs::JobKind;
 use admin_types::secret::DepartedNode;
 use admin_types::standby::SiteStatus;
 use health::{NodeRisk, Uncertainty};
-use server_node::drives::sharing::SharedDisk;
+use node_drives::sharing::SharedDisk;
 use server_node::node_facts::NodeFacts;
 
 /// The observations of a deployment at one time. Nodes are named by their address.

@@ -2,7 +2,7 @@
 
 use admin_types::advisor::Severity;
 use admin_types::standby::{PeerSite, SiteStatus};
-use server_node::drives::sharing::SharedDisk;
+use node_drives::sharing::SharedDisk;
 use server_node::node_facts::JobFacts;
 
 use super::facts::DriveFacts;

@@ -4,12 +4,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use admin_api::DriveTestParams;
-use admin_types::speed_test::{self, NodeDriveSpeed};
+use admin_types::speed_test;
+use admin_types::speed_test::NodeDriveSpeed;
 use bytes::Bytes;
 use futures_util::{StreamExt, stream};
+use node_drives::topology::Topology;
 use proto::Convert;
 use proto::admin::{DriveSpeed, DriveTestRequest, DriveTestResponse};
-use server_node::drives::discovery::Topology;
 use server_node::streaming::json_line;
 use tokio::sync::mpsc;
 use tokio::task::spawn_blocking;

@@ -5,16 +5,17 @@
 //! cluster secret. A peer is trusted with the choice of the version, but not with the binary.
 
 use std::cmp::Reverse;
-use std::io::{self, Cursor};
+use std::io;
+use std::io::Cursor;
 use std::net::IpAddr;
 use std::time::Duration;
 
 use futures_util::future::{LocalBoxFuture, join_all};
+use node_drives::deployment_record::is_new_machine;
 use release::{BuildInfo, VERSION};
 use rpc::JoinKey;
 use serde::{Deserialize, Serialize};
 use server_config::{Config, RemoteNode, find_local_node};
-use server_node::drives::discovery::is_new_machine;
 use server_node::local_node::LocalNode;
 
 use crate::operator_client::{OperatorRequest, call, derive_keys};

@@ -5,9 +5,9 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use health::{NodeRisk, StopBlocker};
+use node_drives::drive_handle::is_online;
 use proto::admin::{RolloutReport, RolloutReportRequest};
 use rollout::{Gates, NodeReport, Observation, ObservedNode, RolloutState, TaskResult};
-use server_node::drives::drive_handle::is_online;
 use types::NodeId;
 
 use crate::update::Updater;

@@ -8,6 +8,7 @@ use cluster_state::ClusterState;
 use drive::UsageCounters;
 use futures_util::future::{BoxFuture, join, join_all};
 use maintenance::LocalCheckpoint;
+use node_drives::topology::Topology;
 use proto::admin::{DriveUsageRequest, DriveUsageResponse};
 use store::Store;
 use tokio::sync::watch;
@@ -17,7 +18,6 @@ use types::{NodeId, Timestamp};
 use super::UsageSnapshot;
 use super::drives::{GroupUsage, report_drive_usage};
 use super::groups::{PositionHistory, ServedSlots, ServedSlotsCache, SlotGroup};
-use crate::drives::discovery::Topology;
 use crate::node_admin_client::NodeAdminClient;
 
 /// Minimum pause between two rounds.

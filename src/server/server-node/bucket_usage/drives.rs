@@ -9,12 +9,11 @@ use drive::{
     Drive, DriveFuture, DriveUsage, Error, LocalDrive, ObjectDistribution, Status, UsageCounters,
 };
 use futures_util::future::{BoxFuture, join_all};
+use node_drives::drive_handle::DriveHandle;
+use node_drives::topology::Topology;
 use proto::admin::{self as pb, BucketTotals, DriveUsageRequest, DriveUsageResponse};
 use tokio::time::{Instant, sleep};
 use types::{Slot, SlotMask};
-
-use crate::drives::discovery::Topology;
-use crate::drives::drive_handle::DriveHandle;
 
 /// Interval for checking whether a drive needs a full count.
 const FULL_COUNT_POLL_INTERVAL: Duration = Duration::from_secs(2);

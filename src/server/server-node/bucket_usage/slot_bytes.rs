@@ -2,12 +2,12 @@
 
 use futures_util::future::BoxFuture;
 use layout::Layout;
+use node_drives::topology::Topology;
 use proto::admin::{DriveUsageRequest, UsageDrive};
 use types::SlotMask;
 
 use super::collector::{live_peers, query_nodes};
 use super::groups::ServedSlots;
-use crate::drives::discovery::Topology;
 use crate::node_admin_client::NodeAdminClient;
 
 /// No drive of a slot's row reported its size.

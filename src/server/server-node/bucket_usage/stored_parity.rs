@@ -9,57 +9,19 @@ use std::time::Duration;
 
 use drive::{Drive, KeySpace, Namespaced, RecordKey, Scan, VersionSelector};
 use futures_util::future::BoxFuture;
+use node_drives::committed_parities::parity_of;
+use node_drives::drive_handle::is_online;
 use parking_lot::Mutex;
 use support::tick;
 use tokio::time::{Instant, sleep};
-use types::{BucketId, Epoch, RecordHeader, RecordKind};
+use types::{BucketId, Epoch};
 
-use crate::drives::drive_handle::is_online;
 use crate::local_node::LocalNode;
 
-/// The longest time from the submission of a commit until the drive's counters can include it.
-const COMMIT_DURATION_MAX: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The pause after reading the parts is at least this multiple of the time that it took.
 const PAUSE_PER_READ_TIME: u32 = 50;
 const PARTS_PER_PAGE: usize = 1000;
-
-/// When a drive last received an object or part with each parity.
-pub(crate) struct CommittedParities {
-    /// Earlier commits are unknown.
-    since: Instant,
-    /// By parity. No setting exceeds 8, so more never limits the tolerance.
-    last: Mutex<[Option<Instant>; 8]>,
-}
-
-impl CommittedParities {
-    pub(crate) fn new() -> Self {
-        Self {
-            since: Instant::now(),
-            last: Mutex::default(),
-        }
-    }
-
-    pub(crate) fn record(&self, header: &RecordHeader) {
-        if let Some(parity) = parity_of(header)
-            && let Some(last) = self.last.lock().get_mut(parity)
-        {
-            *last = Some(Instant::now());
-        }
-    }
-
-    /// Returns the lowest parity that a count up to `counted_until` may have missed.
-    fn lowest_after(&self, counted_until: Option<Instant>) -> Option<usize> {
-        let is_uncounted = |at: Instant| Some(at + COMMIT_DURATION_MAX) >= counted_until;
-        let last = *self.last.lock();
-        last.iter().position(|at| at.is_some_and(is_uncounted))
-    }
-}
-
-/// Returns the parity of a record that has data.
-fn parity_of(header: &RecordHeader) -> Option<usize> {
-    (header.kind == RecordKind::Object && header.size > 0).then(|| header.geometry.parity())
-}
 
 /// The last reading of the parts on this node's drives. `None` before the first.
 #[derive(Default)]

@@ -9,7 +9,7 @@ use cluster_state::State;
 use kms::{Error, KeyServer};
 use tokio::time::{Instant, sleep};
 
-use crate::cluster::StartedNode;
+use crate::startup::StartedNode;
 
 /// How long a starting node waits for the Raft leader to create the key.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(15);

@@ -17,10 +17,12 @@ const ARCHITECTURE: &str = include_str!("../../../../ARCHITECTURE.md");
 /// The most crates in a chain of dependencies.
 const CHAIN_LEN_MAX: usize = 12;
 /// Crates with large futures that several other crates await.
-const BOXED_FUTURE_CRATES: [&str; 5] = [
+const BOXED_FUTURE_CRATES: [&str; 7] = [
     "cluster-state",
     "store",
     "maintenance",
+    "node-drives",
+    "node-join",
     "server-node",
     "server-admin",
 ];

@@ -8,11 +8,13 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use crate::source::{Source, block, production, test_modules};
 
 /// The crates whose top-level modules must not form an import cycle.
-const ACYCLIC_CRATES: [&str; 7] = [
+const ACYCLIC_CRATES: [&str; 9] = [
     "storage/store",
     "api/admin-api",
     "api/s3-api",
     "server/server-host",
+    "server/node-drives",
+    "server/node-join",
     "server/server-http",
     "server/server-telemetry",
     "server/server-admin",
