@@ -1,6 +1,7 @@
 //! Concurrent copies between any combination of files and objects.
 
 use std::fs;
+use std::future::ready;
 use std::io::ErrorKind;
 use std::num::NonZeroUsize;
 use std::path::Path;
@@ -9,7 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering::Relaxed};
 use std::time::Instant;
 
 use auth::url_encode;
-use futures_util::{StreamExt, TryStreamExt, stream};
+use futures_util::{StreamExt, stream};
 use http::header::IF_NONE_MATCH;
 use http::{HeaderMap, HeaderValue};
 use indicatif::{ProgressBar, ProgressStyle};
@@ -20,7 +21,7 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinSet;
 
 use crate::checksum::DEFAULT_ALGORITHM;
-use crate::chunk_stream::{ChunkStream, DEFAULT_PART_LEN, RemoteObject};
+use crate::chunk_stream::{ChunkStream, DEFAULT_PART_LEN, MAX_PARTS, RemoteObject, split_range};
 use crate::error::Error;
 use crate::file_attrs::{self, FileAttrs};
 use crate::list::ListEntry;
@@ -644,41 +645,26 @@ async fn copy_in_parts(
     upload: &Upload,
     algorithm: Option<ChecksumAlgorithm>,
 ) -> Result<Stored, Error> {
-    let headers = copy_source_headers(object)?;
+    let source = &copy_source_headers(object)?;
     let len = object.entry.size;
-    let upload_id = upload.initiate(algorithm).await?;
-    let part = |(number, from): (u32, u64)| {
-        let upload_id = &upload_id;
-        let to = len.min(from + part_len(len));
-        let mut headers = headers.clone();
-        async move {
-            headers.insert(
-                "x-amz-copy-source-range",
-                header_value(&format!("bytes={from}-{}", to - 1))?,
-            );
-            let key = upload.key();
-            let copied = key.copy_part(upload_id, number, to - from, &headers, upload.algorithm);
-            Ok(copied.await?)
-        }
+    let multipart = &upload.initiate(algorithm).await?;
+    let part_len = COPY_PART_LEN.max(len.div_ceil(MAX_PARTS));
+    let parts = stream::iter(split_range(0..len, part_len)).map(Ok);
+    let copy = |number, range| async move {
+        let key = upload.key();
+        let copied = key.copy_part(multipart.id(), number, range, len, source, upload.algorithm);
+        Ok(copied.await?)
     };
-    let starts = (1..).zip((0..len.div_ceil(part_len(len))).map(|number| number * part_len(len)));
-    let parts: Result<Vec<_>, Error> = stream::iter(starts)
-        .map(part)
-        .buffered(LARGE_COPY_CONCURRENCY)
-        .try_collect()
-        .await;
-    let result = match parts {
-        Ok(parts) => upload.complete(&upload_id, &parts).await,
-        Err(error) => Err(error),
-    };
-    if result.is_err() {
-        upload.abort(&upload_id).await;
-    }
-    result
-}
-
-fn part_len(len: u64) -> u64 {
-    COPY_PART_LEN.max(len.div_ceil(10_000))
+    let verify = |_: &[_]| ready(Ok(()));
+    multipart
+        .run(
+            parts,
+            LARGE_COPY_CONCURRENCY,
+            copy,
+            verify,
+            &upload.conditions,
+        )
+        .await
 }
 
 #[cfg(test)]

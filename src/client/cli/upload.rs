@@ -9,11 +9,11 @@ use futures_util::{StreamExt, TryStreamExt};
 use http::{HeaderMap, HeaderName, HeaderValue};
 use indicatif::ProgressBar;
 use s3_client::{
-    DigestedBody, Error as ClientError, Payload, RemoteKey, S3Client, Stored, UploadedPart,
-    decode_metadata, is_metadata_header,
+    DigestedBody, Error as ClientError, MultipartUpload, Payload, RemoteKey, S3Client, Stored,
+    UploadedPart, decode_metadata, is_metadata_header,
 };
 use s3_types::{ChecksumAlgorithm, ChecksumType};
-use tokio::task::{JoinSet, spawn_blocking};
+use tokio::task::spawn_blocking;
 
 use crate::chunk_stream::{ChunkStream, MAX_PARTS, part_len_for, split_range};
 use crate::error::Error;
@@ -26,7 +26,6 @@ use crate::source_file::{SourceFile, changed_error};
 const DEFAULT_PART_CONCURRENCY: usize = 4;
 
 /// The target and options of an object upload.
-#[derive(Clone)]
 pub(crate) struct Upload {
     pub(crate) client: Arc<S3Client>,
     pub(crate) target: RemotePath,
@@ -107,34 +106,18 @@ impl Upload {
             return self.put(first).await;
         };
         let parts = stream::iter([Ok(first), Ok(second)]).chain(parts).boxed();
-        let (upload_id, existing) = self.resume_or_initiate(resume_file.as_mut()).await?;
-        let upload = async {
-            let parts = self.upload_parts(&upload_id, &existing, parts).await?;
-            if let Some(file) = file.cloned() {
-                let sent = parts.iter().filter_map(|it| Some((it.checksum?, it.len)));
-                let sent: Vec<_> = sent.collect();
-                let check = spawn_blocking(move || file.check_unchanged(&sent));
-                check.await?.map_err(ClientError::Source)?;
-            }
-            self.complete(&upload_id, &parts).await
-        };
-        let result = upload.await;
-        if result.is_err() {
-            if resume_file.is_some() && file.is_some_and(|file| !file.may_have_changed()) {
-                return result;
-            }
-            self.abort(&upload_id).await;
-        }
+        let (upload, existing) = self.resume_or_initiate(resume_file.as_mut()).await?;
+        let result = self.send_parts(&upload, &existing, parts, file).await;
         if let Some(resume_file) = resume_file {
+            if result.is_err() {
+                if file.is_some_and(|file| !file.may_have_changed()) {
+                    return result;
+                }
+                upload.abort().await;
+            }
             resume_file.remove();
         }
         result
-    }
-
-    /// Aborts a failed upload. Errors are ignored: the caller reports the original failure, and
-    /// servers eventually expire stale uploads.
-    pub(crate) async fn abort(&self, upload_id: &str) {
-        let _ = self.key().abort_upload(upload_id).await;
     }
 
     async fn digest(&self, part: Part) -> Result<DigestedBody, Error> {
@@ -161,79 +144,78 @@ impl Upload {
         self.target.on(&self.client)
     }
 
-    /// Resumes the saved upload if it is still open, or starts a new one. Returns the upload ID and
-    /// the parts already stored.
+    /// Resumes the saved upload if it is still open, or starts a new one. Also returns the parts
+    /// that are already stored.
     async fn resume_or_initiate(
         &self,
         resume_file: Option<&mut ResumeFile>,
-    ) -> Result<(String, BTreeMap<u32, UploadedPart>), Error> {
+    ) -> Result<(MultipartUpload<'_>, BTreeMap<u32, UploadedPart>), Error> {
         let Some(resume_file) = resume_file else {
             return Ok((self.initiate(Some(self.algorithm)).await?, BTreeMap::new()));
         };
         if let Some(upload_id) = resume_file.upload_id() {
             match self.key().list_parts(&upload_id, self.algorithm).await {
-                Ok(parts) => return Ok((upload_id, parts)),
+                Ok(parts) => return Ok((MultipartUpload::resume(self.key(), upload_id), parts)),
                 Err(error) if error.is_not_found() => {}
                 Err(error) => return Err(error.into()),
             }
         }
-        let upload_id = self.initiate(Some(self.algorithm)).await?;
-        resume_file.save(&upload_id);
-        Ok((upload_id, BTreeMap::new()))
+        let mut upload = self.initiate(Some(self.algorithm)).await?;
+        upload.is_resumable = true;
+        resume_file.save(upload.id());
+        Ok((upload, BTreeMap::new()))
     }
 
-    /// Starts a multipart upload and returns its ID. Parts must use `algorithm`, if given.
+    /// Starts a multipart upload. Parts must use `algorithm`, if given.
     pub(crate) async fn initiate(
         &self,
         algorithm: Option<ChecksumAlgorithm>,
-    ) -> Result<String, Error> {
+    ) -> Result<MultipartUpload<'_>, Error> {
         let checksum = algorithm.map(
             |algorithm| match ChecksumType::FullObject.check(algorithm) {
                 Ok(()) => (algorithm, ChecksumType::FullObject),
                 Err(_) => (algorithm, ChecksumType::Composite),
             },
         );
-        let created = self.key().create_upload(None, &self.headers, checksum);
+        let created = MultipartUpload::create(self.key(), None, &self.headers, checksum);
         Ok(created.await?)
     }
 
-    async fn upload_parts(
+    /// Sends the parts that differ from `existing`, and completes `upload` unless `file` has changed.
+    async fn send_parts(
         &self,
-        upload_id: &str,
+        upload: &MultipartUpload<'_>,
         existing: &BTreeMap<u32, UploadedPart>,
-        mut stream: BoxStream<'static, Result<Part, Error>>,
-    ) -> Result<Vec<UploadedPart>, Error> {
-        // Dropping the set stops the other parts when one fails.
-        let mut in_flight: JoinSet<Result<(u32, UploadedPart), Error>> = JoinSet::new();
-        let mut parts = BTreeMap::new();
+        parts: BoxStream<'static, Result<Part, Error>>,
+        file: Option<&Arc<SourceFile>>,
+    ) -> Result<Stored, Error> {
+        let mut bytes = 0;
+        let parts = parts.map(move |part| {
+            let part = part?;
+            bytes += part.len();
+            self.parts.check_part_count(bytes, &self.target)?;
+            Ok(part)
+        });
         let concurrency = self
             .parts
             .concurrency
             .map_or(DEFAULT_PART_CONCURRENCY, NonZeroUsize::get);
-        let mut bytes = 0;
-        for number in 1.. {
-            let Some(part) = stream.try_next().await? else {
-                break;
-            };
-            bytes += part.len();
-            self.parts.check_part_count(bytes, &self.target)?;
-            if in_flight.len() == concurrency
-                && let Some(part) = in_flight.join_next().await
-            {
-                parts.extend([part??]);
+        let send = |number, part| {
+            self.upload_part(upload.id(), number, part, existing.get(&number).cloned())
+        };
+        let verify = |parts: &[UploadedPart]| {
+            let sent = Vec::from_iter(parts.iter().filter_map(|it| Some((it.checksum?, it.len))));
+            async move {
+                if let Some(file) = file.cloned() {
+                    let check = spawn_blocking(move || file.check_unchanged(&sent));
+                    check.await?.map_err(ClientError::Source)?;
+                }
+                Ok(())
             }
-            let upload = self.clone();
-            let upload_id = upload_id.to_owned();
-            let existing = existing.get(&number).cloned();
-            in_flight.spawn(async move {
-                let part = upload.upload_part(&upload_id, number, part, existing);
-                Ok((number, part.await?))
-            });
-        }
-        while let Some(part) = in_flight.join_next().await {
-            parts.extend([part??]);
-        }
-        Ok(parts.into_values().collect())
+        };
+        upload
+            .run(parts.boxed(), concurrency, send, verify, &self.conditions)
+            .await
     }
 
     async fn upload_part(
@@ -255,17 +237,6 @@ impl Upload {
         }
         let payload = Payload::Digested(body);
         Ok(self.key().upload_part(upload_id, number, payload).await?)
-    }
-
-    pub(crate) async fn complete(
-        &self,
-        upload_id: &str,
-        parts: &[UploadedPart],
-    ) -> Result<Stored, Error> {
-        let key = self.key();
-        Ok(key
-            .complete_upload(upload_id, parts, &self.conditions)
-            .await?)
     }
 }
 

@@ -208,6 +208,23 @@ impl S3Client {
         })
     }
 
+    /// Returns an equal client with the same connection pool, for a task that outlives this one.
+    pub(crate) fn duplicate(&self) -> Self {
+        Self {
+            alias: self.alias.clone(),
+            client: self.client.clone(),
+            handler: self.handler.clone(),
+            scheme: self.scheme.clone(),
+            authority: self.authority.clone(),
+            credential: self.credential.clone(),
+            token: self.token.clone(),
+            virtual_hosted: self.virtual_hosted,
+            signers: Mutex::default(),
+            regions: Mutex::new(self.regions.lock().clone()),
+            transport: self.transport.clone(),
+        }
+    }
+
     /// Uses the connection pool of another client, with its TLS and resolver settings.
     pub fn share_connections(&mut self, other: &Self) {
         self.client = other.client.clone();

@@ -29,6 +29,7 @@ mod sse;
 #[cfg(test)]
 mod tests;
 mod tls;
+mod upload;
 mod version;
 mod write;
 
@@ -50,6 +51,7 @@ pub use resolver::{HostOverride, is_loopback, parse_override};
 pub use responder::{Responder, SERVER_ID};
 pub use sse::{SseMode, SseRules};
 pub use tls::{TlsVerification, tls_config};
+pub use upload::MultipartUpload;
 pub use version::{
     ChangeTimes, ForeignPart, ForeignVersion, NULL_VERSION, RemoteKey, VersionAttributes,
     VersionEncryption, decode_metadata, is_metadata_header, set_header, tagging_header,

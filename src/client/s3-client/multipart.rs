@@ -1,6 +1,7 @@
 //! The operations of a multipart upload.
 
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 use http::{HeaderMap, Method};
 use s3_types::{
@@ -15,7 +16,7 @@ use crate::version::{RemoteKey, set_header};
 /// A part that the server has stored.
 #[derive(Debug, Clone)]
 pub struct UploadedPart {
-    number: u32,
+    pub(crate) number: u32,
     pub(crate) etag: String,
     /// Whether the ETag is known to be the MD5 of the data.
     pub(crate) etag_is_md5: bool,
@@ -39,11 +40,7 @@ impl UploadedPart {
 
 impl RemoteKey<'_> {
     /// Starts a multipart upload and returns its ID. `id` is the version ID of a foreign version.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::InvalidResponse`] unless the result document has an upload ID.
-    pub async fn create_upload(
+    pub(crate) async fn create_upload(
         self,
         id: Option<&str>,
         headers: &HeaderMap,
@@ -100,7 +97,7 @@ impl RemoteKey<'_> {
         })
     }
 
-    /// Sends UploadPartCopy. The headers in `source` select `len` bytes of an object.
+    /// Sends UploadPartCopy. It copies `range` of the `size` bytes that the headers `source` name.
     ///
     /// # Errors
     ///
@@ -109,11 +106,18 @@ impl RemoteKey<'_> {
         self,
         upload_id: &str,
         number: u32,
-        len: u64,
+        range: Range<u64>,
+        size: u64,
         source: &HeaderMap,
         algorithm: ChecksumAlgorithm,
     ) -> Result<UploadedPart, Error> {
-        let request = self.part_request(upload_id, number).headers(source);
+        let mut request = self.part_request(upload_id, number).headers(source);
+        let len = range.end - range.start;
+        // An empty object has no valid range.
+        if len < size {
+            let bytes = format!("bytes={}-{}", range.start, range.end - 1);
+            set_header(&mut request.headers, "x-amz-copy-source-range", &bytes)?;
+        }
         let (_, result) = self.send_for_result(&request, "CopyPartResult").await?;
         Ok(UploadedPart::parse(&result, number, len, algorithm))
     }
@@ -156,7 +160,7 @@ impl RemoteKey<'_> {
     ///
     /// - [`Error::InvalidResponse`] unless the result document has an ETag.
     /// - [`Error::ChecksumMismatch`] if the object's checksum does not match those of the parts.
-    pub async fn complete_upload(
+    pub(crate) async fn complete_upload(
         self,
         upload_id: &str,
         parts: &[UploadedPart],

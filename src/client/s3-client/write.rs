@@ -1,5 +1,6 @@
 //! Writes versions in MinIO's replication protocol, which keeps their IDs, times and ETags.
 
+use std::future::ready;
 use std::ops::Range;
 
 use base64::Engine;
@@ -19,6 +20,7 @@ use crate::error::Error;
 use crate::multipart::UploadedPart;
 use crate::object::{Payload, Stored};
 use crate::request::ApiResponse;
+use crate::upload::MultipartUpload;
 use crate::version::{
     ForeignPart, ForeignVersion, NULL_VERSION, RemoteKey, STORAGE_CLASS, set_header,
 };
@@ -269,7 +271,6 @@ impl RemoteKey<'_> {
             .checksum
             .filter(|stored| stored.kind == ChecksumType::FullObject);
         let whole = PartRange {
-            number: 0,
             range: 0..version.size,
             md5: parse_md5(&version.etag).filter(|_| version.etag_is_md5),
             checksum: checksum.map(|stored| stored.checksum),
@@ -290,53 +291,40 @@ impl RemoteKey<'_> {
             .checksum
             .filter(|stored| parts_match(stored, &version.parts))
             .map(|stored| (stored.checksum.algorithm(), stored.kind));
-        let upload_id = self.create_upload(identity.id, headers, checksum).await?;
-        let upload = async {
-            let parts = part_ranges(version, checksum.is_some());
-            let parts = self
-                .upload_parts(version, identity, parts, &upload_id, read)
-                .await?;
-            self.complete_upload(&upload_id, &parts, &identity.at_completion)
-                .await
-        };
-        let result = upload.await;
-        if result.is_err() {
-            // The server expires the upload if this fails too.
-            let _ = self.abort_upload(&upload_id).await;
-        }
-        result
-    }
-
-    /// Uploads the parts, and verifies them against the version's ETag.
-    async fn upload_parts(
-        self,
-        version: &ForeignVersion,
-        identity: &Identity<'_, '_>,
-        parts: Vec<PartRange>,
-        upload_id: &str,
-        read: &ReadRange<'_>,
-    ) -> Result<Vec<UploadedPart>, Error> {
-        let upload = |part: PartRange| async move {
+        let upload = &MultipartUpload::create(self, identity.id, headers, checksum).await?;
+        let parts = stream::iter(part_ranges(version, checksum.is_some())).map(Ok);
+        let send = |number, part: PartRange| async move {
             let headers = identity.digest_header(&part).await?;
             let payload = Payload::Streamed(read, part.range, part.checksum);
-            self.upload_part_with(upload_id, part.number, &headers, payload)
+            self.upload_part_with(upload.id(), number, &headers, payload)
                 .await
         };
-        let uploads = stream::iter(parts).map(upload).buffered(CONCURRENT_PARTS);
-        let uploaded: Vec<_> = uploads.try_collect().await?;
+        let verify = |parts: &[UploadedPart]| ready(self.verify_etag(version, parts));
+        upload
+            .run(
+                parts,
+                CONCURRENT_PARTS,
+                send,
+                verify,
+                &identity.at_completion,
+            )
+            .await
+    }
+
+    /// Fails if the stored parts are known not to match the version's ETag.
+    fn verify_etag(self, version: &ForeignVersion, parts: &[UploadedPart]) -> Result<(), Error> {
         let md5 = |part: &UploadedPart| parse_md5(&part.etag).filter(|_| part.etag_is_md5);
-        let md5s: Option<Vec<_>> = uploaded.iter().map(md5).collect();
+        let md5s: Option<Vec<_>> = parts.iter().map(md5).collect();
         if let Some(md5s) = md5s.filter(|_| version.etag_is_md5)
             && multipart_etag(&md5s).to_string() != version.etag
         {
             return Err(Error::ChecksumMismatch(self.name()));
         }
-        Ok(uploaded)
+        Ok(())
     }
 }
 
 struct PartRange {
-    number: u32,
     range: Range<u64>,
     md5: Option<[u8; 16]>,
     checksum: Option<Checksum>,
@@ -345,16 +333,15 @@ struct PartRange {
 /// Returns the ranges of the version's parts.
 fn part_ranges(version: &ForeignVersion, with_checksums: bool) -> Vec<PartRange> {
     let mut end = 0;
-    let locate = |(part, number): (&ForeignPart, u32)| {
+    let locate = |part: &ForeignPart| {
         end += part.size;
         PartRange {
-            number,
             range: end - part.size..end,
             md5: part.md5,
             checksum: part.checksum.filter(|_| with_checksums),
         }
     };
-    version.parts.iter().zip(1..).map(locate).collect()
+    version.parts.iter().map(locate).collect()
 }
 
 /// Returns whether every part has a checksum, and they combine to that of the object.

@@ -1,11 +1,14 @@
 //! Copies one version within the deployment, with its attributes and part boundaries.
 
+use std::future::ready;
 use std::ops::Range;
 
 use auth::url_encode;
-use futures_util::{StreamExt, TryStreamExt, stream};
+use futures_util::{StreamExt, stream};
 use http::{HeaderMap, HeaderValue, Method};
-use s3_client::{ApiRequest, Error, ListedVersion, RemoteKey, set_header, tagging_header};
+use s3_client::{
+    ApiRequest, Error, ListedVersion, MultipartUpload, RemoteKey, set_header, tagging_header,
+};
 use s3_types::{ChecksumAlgorithm, REVISION, WRITE_LEN_MAX, parse_iso8601};
 use tokio::sync::OnceCell;
 use types::Timestamp;
@@ -195,37 +198,22 @@ impl VersionCopy<'_> {
             .map(|sum| (sum.checksum.algorithm(), sum.kind));
         let algorithm = checksum.map_or(ChecksumAlgorithm::DEFAULT, |(algorithm, _)| algorithm);
         (self.check_write)()?;
-        let upload = &self.to.create_upload(None, &headers, checksum).await?;
-        let copy_part = |(number, range): (u32, Range<u64>)| async move {
-            let mut source = self.source_headers()?;
-            let len = range.end - range.start;
-            if len < self.source.size {
-                let bytes = format!("bytes={}-{}", range.start, range.end - 1);
-                set_header(&mut source, "x-amz-copy-source-range", &bytes)?;
-            }
+        let source = &self.source_headers()?;
+        let size = self.source.size;
+        let upload = &MultipartUpload::create(self.to, None, &headers, checksum).await?;
+        let parts = stream::iter(part_ranges(size, &sizes)).map(Ok);
+        let copy = |number, range| async move {
             (self.check_write)()?;
-            Ok::<_, KeyError>(
-                self.to
-                    .copy_part(upload, number, len, &source, algorithm)
-                    .await?,
-            )
+            let copied = self
+                .to
+                .copy_part(upload.id(), number, range, size, source, algorithm);
+            Ok(copied.await?)
         };
-        let complete = async {
-            let ranges = (1..).zip(part_ranges(self.source.size, &sizes));
-            let parts = stream::iter(ranges)
-                .map(copy_part)
-                .buffered(CONCURRENT_PARTS);
-            let parts: Vec<_> = parts.try_collect().await?;
-            (self.check_write)()?;
-            self.to.complete_upload(upload, &parts, conditions).await?;
-            Ok::<_, KeyError>(())
-        };
-        let result = complete.await;
-        if result.is_err() {
-            // If this fails too, the upload expires like any abandoned one.
-            let _ = self.to.abort_upload(upload).await;
-        }
-        result
+        let verify = |_: &[_]| ready((self.check_write)().map_err(KeyError::from));
+        upload
+            .run(parts, CONCURRENT_PARTS, copy, verify, conditions)
+            .await?;
+        Ok(())
     }
 }
 
