@@ -190,11 +190,9 @@ impl HealJobs {
                 {
                     continue;
                 }
-                let mut job = HealJob::new(&store, bucket.id(), &saved.prefix, depth)
+                let after = (*name == first_bucket).then_some(last_key.as_str());
+                let job = HealJob::new(&store, bucket.id(), &saved.prefix, after, depth)
                     .with_dry_run(saved.dry_run);
-                if *name == first_bucket {
-                    job.start_after(&last_key);
-                }
                 buckets.push_back((name.as_str(), job));
                 extent = Extent::Objects(saved.bucket.as_ref().map(|_| bucket.id()));
             }
@@ -347,7 +345,7 @@ impl Job for ManualHeal<'_> {
                 )),
             }));
         };
-        match job.heal_batch().await {
+        match job.heal_batch(progress).await {
             Ok(Some(batch)) => self
                 .unsent
                 .extend(batch.into_iter().map(|result| to_result(bucket, result))),
@@ -364,7 +362,6 @@ impl Job for ManualHeal<'_> {
                 progress.record_errors(1, format!("{bucket}/{key}: {error}"));
                 self.saved.failed += 1;
             }
-            progress.advance(1);
             self.saved.done += 1;
             self.saved.after = Some((bucket.clone(), key.clone()));
         }
@@ -393,7 +390,7 @@ fn to_result(bucket: &str, result: KeyHealResult) -> HealedKey {
     let healthy = |missing: usize| geometry.drives() - missing.min(geometry.drives());
     HealedKey {
         bucket: bucket.to_owned(),
-        key: key.as_str().to_owned(),
+        key,
         size: header.size,
         shards: (geometry.data(), geometry.parity()),
         healthy_drives: match healed {

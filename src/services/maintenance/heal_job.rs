@@ -1,12 +1,12 @@
 //! Heals the keys of one bucket for an operator, a batch at a time.
 
-use std::collections::VecDeque;
-
 use futures_util::future::{BoxFuture, join_all};
 use store::{Error, HealDepth, KeyHealReport, Store};
 use types::{BucketId, ObjectKey, RecordHeader};
 
-use crate::version_pages::{KeyVersion, VersionPages};
+use crate::runner::Progress;
+use crate::walk::Walk;
+use crate::walk::versions::{KeyVersion, VersionCursor};
 
 /// Number of keys healed concurrently, so that their commits share the drives' group commits.
 const BATCH_SIZE: usize = 16;
@@ -14,7 +14,7 @@ const BATCH_SIZE: usize = 16;
 const BATCH_BYTES: u64 = 64 << 20;
 
 /// A key, its newest version, and the result of healing it.
-pub type KeyHealResult = (ObjectKey, RecordHeader, Result<KeyHealReport, Error>);
+pub type KeyHealResult = (String, RecordHeader, Result<KeyHealReport, Error>);
 
 /// Heals all keys under a prefix. Incomplete uploads are left to the heal scan.
 pub struct HealJob<'a> {
@@ -22,21 +22,25 @@ pub struct HealJob<'a> {
     bucket: BucketId,
     depth: HealDepth,
     dry_run: bool,
-    pages: VersionPages<'a>,
-    /// The rest of the last page.
-    pending: VecDeque<KeyVersion>,
+    walk: Walk<VersionCursor, KeyVersion>,
 }
 
 impl<'a> HealJob<'a> {
-    /// Creates a job. Call [`Self::heal_batch`] repeatedly to run it.
-    pub fn new(store: &'a Store, bucket: BucketId, prefix: &str, depth: HealDepth) -> Self {
+    /// Creates a job for the keys that follow `after`. Call [`Self::heal_batch`] repeatedly to run it.
+    pub fn new(
+        store: &'a Store,
+        bucket: BucketId,
+        prefix: &str,
+        after: Option<&str>,
+        depth: HealDepth,
+    ) -> Self {
         Self {
             store,
             bucket,
             depth,
             dry_run: false,
-            pages: VersionPages::new(store, bucket, prefix),
-            pending: VecDeque::new(),
+            // Heal covers all versions of a key.
+            walk: Walk::new(VersionCursor::new(bucket, prefix, after).newest_only()),
         }
     }
 
@@ -46,54 +50,47 @@ impl<'a> HealJob<'a> {
         Self { dry_run, ..self }
     }
 
-    /// Skips the keys up to and including `key`.
-    pub fn start_after(&mut self, key: &str) {
-        self.pages.start_after(key);
-    }
-
-    /// Heals the next batch of keys, or returns `None` when finished.
+    /// Heals and counts the next batch of keys, or returns `None` when finished.
     ///
     /// # Errors
     ///
     /// Fails if the bucket cannot be listed. Errors for individual keys are part of the result.
-    pub fn heal_batch(&mut self) -> BoxFuture<'_, Result<Option<Vec<KeyHealResult>>, Error>> {
+    pub fn heal_batch<'b>(
+        &'b mut self,
+        progress: &'b Progress,
+    ) -> BoxFuture<'b, Result<Option<Vec<KeyHealResult>>, Error>> {
         Box::pin(async move {
-            while self.pending.is_empty() {
-                let Some(mut page) = self.pages.next_page().await? else {
-                    return Ok(None);
-                };
-                // Heal covers all versions of a key.
-                page.dedup_by(|next, newest| next.0 == newest.0);
-                if let Some((key, _)) = page.last() {
-                    self.pages.start_after(key);
-                }
-                self.pending = page.into();
+            if self.walk.is_finished() {
+                return Ok(None);
             }
-            let mut heals = Vec::new();
-            let Self {
-                store,
-                bucket,
-                depth,
-                dry_run,
-                ..
-            } = *self;
+            let store = self.store;
+            self.walk.read_page(|cursor| cursor.list(store)).await?;
+            let mut batch = Vec::new();
             let mut bytes = 0;
-            while heals.len() < BATCH_SIZE
+            while batch.len() < BATCH_SIZE
                 && bytes < BATCH_BYTES
-                && let Some((key, header)) = self.pending.pop_front()
+                && let Some(version) = self.walk.pending.pop_front()
             {
-                bytes += header.size;
-                let key = ObjectKey::parse(&key)?;
-                heals.push(async move {
-                    let result = if dry_run {
-                        store.healer().dry_run(bucket, &key, depth).await
-                    } else {
-                        store.healer().heal(bucket, &key, depth).await
-                    };
-                    (key, header, result)
-                });
+                bytes += version.header.size;
+                batch.push(version);
             }
-            Ok(Some(join_all(heals).await))
+            let job = &*self;
+            let heals = Vec::from_iter(batch.into_iter().map(|version| async move {
+                let result = job.heal(&version.key).await;
+                (version.key.to_string(), version.header, result)
+            }));
+            let results = join_all(heals).await;
+            self.walk.advance(progress);
+            Ok(Some(results))
         })
+    }
+
+    async fn heal(&self, key: &str) -> Result<KeyHealReport, Error> {
+        let (healer, key) = (self.store.healer(), ObjectKey::parse(key)?);
+        if self.dry_run {
+            healer.dry_run(self.bucket, &key, self.depth).await
+        } else {
+            healer.heal(self.bucket, &key, self.depth).await
+        }
     }
 }

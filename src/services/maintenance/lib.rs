@@ -6,7 +6,8 @@
 //! - **Coordination** between the store and the cluster state: leases, layout changes, bucket
 //!   deletion and key re-wraps.
 //!
-//! Everything that walks stored keys is a [`Job`] of the node's [`JobRunner`].
+//! Everything that walks stored keys is a [`Job`] of the node's [`JobRunner`]. A job that
+//! works through a listing keeps its place in a [`Walk`].
 //!
 //! "Commit rule N" in comments refers to `docs/internals/commit-protocol.md`.
 //!
@@ -50,7 +51,7 @@ mod scrub;
 mod stats;
 mod store_sync;
 mod tasks;
-mod version_pages;
+mod walk;
 
 pub use buckets::{
     ClusterBucketState, DeleteBucketError, cancel_stale_deletions, delete_bucket, handle_forwarded,
@@ -72,4 +73,5 @@ pub use runner::{Extent, Job, JobError, JobRunner, Progress, Step};
 pub use stats::{MaintenanceStats, RebuildProgress};
 pub use store_sync::{StoreSync, apply_layout, catch_up};
 pub use tasks::Maintenance;
-pub use version_pages::{KeyVersion, VersionPages};
+pub use walk::versions::{KeyVersion, VersionCursor};
+pub use walk::{Page, Walk};

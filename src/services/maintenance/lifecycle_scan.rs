@@ -13,7 +13,7 @@ use cluster_state::{ClusterState, IndexKey};
 use futures_util::future::BoxFuture;
 use lifecycle::Rules;
 use serde::{Deserialize, Serialize};
-use store::{ExpiryPage, ExpiryScan, ScanPosition, Store};
+use store::{DueKey, ExpiryScan, ScanPosition, Store};
 use support::tick;
 use tokio::time::{Instant, sleep};
 use types::BucketId;
@@ -21,6 +21,7 @@ use types::BucketId;
 use crate::buckets::store_versioning;
 use crate::runner::checkpoint::SetCheckpoint;
 use crate::runner::{Extent, Job, JobError, JobRunner, Progress, Step};
+use crate::walk::{Page, Walk};
 
 /// A scan restarts this fraction of a day after its end.
 const SCANS_PER_DAY: u32 = 24;
@@ -61,14 +62,13 @@ struct LifecycleJob {
 /// The state of the scan of one bucket in one set.
 struct BucketScan {
     rules: Rules,
-    /// `None` between scans.
-    position: Option<ScanPosition>,
+    /// It is finished between scans.
+    walk: Walk<ScanPosition, DueKey>,
     resume_at: Instant,
     /// Whether its last page could not be read.
     is_retrying: bool,
     /// Whether the job's progress includes this scan.
     is_in_pass: bool,
-    scanned: u64,
     /// The number of changes that were due.
     changes: u64,
     nominated: u64,
@@ -120,7 +120,7 @@ impl LifecycleJob {
                 let resume = || BucketScan::resume(bucket, rules, &saved);
                 let scan = self.scans.entry((set, bucket)).or_insert_with(resume);
                 if scan.resume_at <= Instant::now() {
-                    if scan.position.is_none() {
+                    if scan.walk.is_finished() {
                         *scan = BucketScan::resume(bucket, rules, &[]);
                     }
                     scan.is_in_pass = true;
@@ -133,7 +133,7 @@ impl LifecycleJob {
             let buckets = scans().map(|((_, bucket), _)| *bucket).collect();
             let removed = scans().map(|(_, scan)| scan.changes).sum();
             progress.set(
-                scans().map(|(_, scan)| scan.scanned).sum(),
+                scans().map(|(_, scan)| scan.walk.visited()).sum(),
                 Extent::SetVersions { buckets, removed },
             );
         }
@@ -178,43 +178,47 @@ impl Job for LifecycleJob {
         ) else {
             return Ok(Step::Continue);
         };
-        let request = ExpiryScan {
-            bucket: id,
-            versioning: store_versioning(bucket.versioning),
-            rules: scan.rules.clone(),
-            clock,
-            set: Some(set),
-            position: scan.position.clone().unwrap_or_default(),
+        let rules = &scan.rules;
+        let list = |position| async move {
+            let request = ExpiryScan {
+                bucket: id,
+                versioning: store_versioning(bucket.versioning),
+                rules: rules.clone(),
+                clock,
+                set: Some(set),
+                position,
+            };
+            expirer.scan(&request).await.map(|page| Page {
+                items: page.due,
+                visited: page.scanned,
+                next: page.next,
+            })
         };
         let counters = self.store.counters();
         let interval = clock.day.as_duration() / SCANS_PER_DAY;
-        let page = expirer.scan(&request).await;
-        scan.is_retrying = page.is_err();
-        let ExpiryPage { scanned, due, next } = match page {
-            Ok(page) => page,
-            // Not an error of the step, which would delay the other scans.
-            Err(error) => {
-                tracing::warn!(bucket = name, %error, "lifecycle scan failed; will retry");
-                counters.count_lifecycle_page(0, 1, false);
-                progress.record_errors(1, format!("{name}: {error}"));
-                scan.resume_at = Instant::now() + interval.min(RETRY_DELAY);
-                return Ok(Step::Continue);
-            }
-        };
+        let read = scan.walk.read_page(list).await;
+        scan.is_retrying = read.is_err();
+        // Not an error of the step, which would delay the other scans.
+        if let Err(error) = read {
+            tracing::warn!(bucket = name, %error, "lifecycle scan failed; will retry");
+            counters.count_lifecycle_page(0, 1, false);
+            progress.record_errors(1, format!("{name}: {error}"));
+            scan.resume_at = Instant::now() + interval.min(RETRY_DELAY);
+            return Ok(Step::Continue);
+        }
+        let due = Vec::from(std::mem::take(&mut scan.walk.pending));
         scan.changes += due.iter().map(|key| key.actions.len() as u64).sum::<u64>();
         scan.nominated += due.len() as u64;
         let mut errors = expirer.nominate(id, due).await;
         let failed = errors.len() as u64;
-        counters.count_lifecycle_page(scanned, failed, next.is_none());
-        progress.advance(scanned);
+        let scanned = scan.walk.advance(progress);
+        counters.count_lifecycle_page(scanned, failed, scan.walk.is_finished());
         if let Some(error) = errors.pop() {
             progress.record_errors(failed, format!("{name}: {error}"));
             scan.last_error = Some(error);
         }
-        scan.scanned += scanned;
         scan.failed += failed;
-        scan.position = next;
-        if scan.position.is_none() {
+        if scan.walk.is_finished() {
             scan.log_result(name);
             scan.resume_at = Instant::now() + interval;
         }
@@ -235,15 +239,15 @@ impl Job for LifecycleJob {
 fn longest_scans(scans: &BTreeMap<(usize, BucketId), BucketScan>, set: usize) -> Vec<SavedScan> {
     let mut scans: Vec<_> = scans
         .iter()
-        .filter(|((other, _), scan)| *other == set && scan.scanned > 0)
+        .filter(|((other, _), scan)| *other == set && scan.walk.visited() > 0)
         .collect();
-    scans.sort_by_key(|(_, scan)| Reverse(scan.scanned));
+    scans.sort_by_key(|(_, scan)| Reverse(scan.walk.visited()));
     let unfinished = scans.into_iter().filter_map(|((_, bucket), scan)| {
         Some(SavedScan {
             bucket: bucket.as_u64(),
-            position: scan.position.as_ref()?.to_string(),
+            position: scan.walk.position()?.to_string(),
             rules_hash: hash_rules(&scan.rules),
-            scanned: scan.scanned,
+            scanned: scan.walk.visited(),
             changes: scan.changes,
         })
     });
@@ -260,14 +264,17 @@ impl BucketScan {
         let saved = saved
             .iter()
             .find(|scan| scan.bucket == bucket.as_u64() && scan.rules_hash == hash_rules(rules));
+        let saved = saved.and_then(|scan| Some((ScanPosition::parse(&scan.position)?, scan)));
+        let (position, scanned, changes) = saved
+            .map(|(position, scan)| (position, scan.scanned, scan.changes))
+            .unwrap_or_default();
         Self {
             rules: rules.clone(),
-            position: saved.and_then(|scan| ScanPosition::parse(&scan.position)),
+            walk: Walk::resume(position, scanned),
             resume_at: Instant::now(),
             is_retrying: false,
             is_in_pass: false,
-            scanned: saved.map_or(0, |scan| scan.scanned),
-            changes: saved.map_or(0, |scan| scan.changes),
+            changes,
             nominated: 0,
             failed: 0,
             last_error: None,
@@ -286,6 +293,10 @@ impl BucketScan {
 
 #[cfg(test)]
 mod tests {
+    use std::future::ready;
+
+    use futures_util::future::join_all;
+
     use super::*;
 
     fn rules(prefix: &str) -> Rules {
@@ -293,21 +304,29 @@ mod tests {
         serde_json::from_value(rule).unwrap()
     }
 
-    #[test]
-    fn longest_unfinished_scans_resume_under_the_same_rules() {
-        let scan = |number: u64| {
+    #[tokio::test]
+    async fn longest_unfinished_scans_resume_under_the_same_rules() {
+        let scan = async |number: u64| {
             let bucket = BucketId::from_u64(number);
             let mut scan = BucketScan::resume(bucket, &rules("a"), &[]);
-            scan.scanned = number;
-            scan.position = ScanPosition::parse("0:null:a/key").filter(|_| number < 30);
+            let page = Page {
+                items: Vec::new(),
+                visited: number,
+                next: ScanPosition::parse("0:null:a/key").filter(|_| number < 30),
+            };
+            scan.walk
+                .read_page(|_| ready(Ok::<_, ()>(page)))
+                .await
+                .unwrap();
+            scan.walk.advance(&Progress::default());
             ((0, bucket), scan)
         };
-        let scans = (1..=30).map(scan).collect();
+        let scans = BTreeMap::from_iter(join_all((1..=30).map(scan)).await);
         assert!(longest_scans(&scans, 1).is_empty());
         let saved = longest_scans(&scans, 0);
         let resumes = |bucket, prefix| {
             let scan = BucketScan::resume(BucketId::from_u64(bucket), &rules(prefix), &saved);
-            scan.position.is_some()
+            scan.walk.position() != Some(&ScanPosition::default())
         };
         assert!((1..=30).filter(|bucket| resumes(*bucket, "a")).eq(14..30));
         assert!(!resumes(29, "b"));

@@ -409,16 +409,17 @@ mod tests {
             put(&store, &format!("{number:04}"), 900).await;
         }
         corrupt_shard(&store, &drives[0], "1000").await;
-        let mut job = HealJob::new(&store, bucket, "1", HealDepth::Shards);
-        let results = job.heal_batch().await.unwrap().unwrap();
+        let mut job = HealJob::new(&store, bucket, "1", None, HealDepth::Shards);
+        let progress = Progress::default();
+        let results = job.heal_batch(&progress).await.unwrap().unwrap();
         let seen = results.into_iter().map(|(key, _, healed)| {
             let healed = healed.unwrap();
             let drives = (healed.stale_before.len(), healed.stale_after.len());
-            (key.as_str().to_owned(), drives)
+            (key, drives)
         });
         let seen: Vec<_> = seen.collect();
         assert_eq!(seen, [("1000".to_owned(), (1, 0))]);
-        assert!(job.heal_batch().await.unwrap().is_none());
+        assert!(job.heal_batch(&progress).await.unwrap().is_none());
     }
 
     /// A rebuild that becomes necessary at run time must not wait for a restart.

@@ -6,7 +6,7 @@ use admin_types::replication::{DiffEntry, TargetStatus};
 use bytes::Bytes;
 use cluster_state::Bucket;
 use futures_util::{StreamExt, stream};
-use maintenance::{KeyVersion, VersionPages};
+use maintenance::{KeyVersion, VersionCursor};
 use store::{Error, Store};
 use tokio::sync::mpsc;
 use types::ObjectKey;
@@ -53,9 +53,15 @@ impl Backlog {
     }
 
     async fn list(&self, lines: &mpsc::Sender<Bytes>) -> Result<(), Error> {
-        let mut pages = VersionPages::new(&self.store, self.bucket.id(), &self.filter.prefix);
-        while let Some(page) = pages.next_page().await? {
-            let entries: Vec<_> = page.into_iter().map(|entry| self.describe(entry)).collect();
+        let mut next = Some(VersionCursor::new(
+            self.bucket.id(),
+            &self.filter.prefix,
+            None,
+        ));
+        while let Some(cursor) = next {
+            let page = cursor.list(&self.store).await?;
+            next = page.next;
+            let entries = Vec::from_iter(page.items.into_iter().map(|entry| self.describe(entry)));
             let mut entries = stream::iter(entries).buffered(CONCURRENCY);
             while let Some(entry) = entries.next().await {
                 if let Some(entry) = entry? {
@@ -67,7 +73,7 @@ impl Backlog {
     }
 
     async fn describe(&self, listed: KeyVersion) -> Result<Option<DiffEntry>, Error> {
-        let (key, header) = listed;
+        let KeyVersion { key, header, .. } = listed;
         let parsed = ObjectKey::parse(&key).map_err(|_| Error::Damaged)?;
         let found = self.store.find_with_markers(
             self.bucket.id(),

@@ -4,7 +4,7 @@
 //! and time as user metadata, by which a retry recognises it, unless its own metadata leaves no room.
 
 use http::{HeaderMap, HeaderValue};
-use maintenance::VersionPages;
+use maintenance::VersionCursor;
 use s3_client::ApiResponse;
 use types::VersionId;
 
@@ -65,14 +65,15 @@ impl Link {
     async fn find_undelivered(&self, source: Source<'_>) -> Result<Vec<VersionId>, Failure> {
         let key = source.key.as_str();
         let mut undelivered = Vec::new();
-        let mut pages = VersionPages::new(&self.services.store, self.bucket, key);
-        pages.set_page_size(16);
-        while let Some(page) = pages.next_page().await? {
-            for (listed, header) in page {
-                if *listed != *key {
+        let mut next = Some(VersionCursor::new(self.bucket, key, None).with_page_len(16));
+        while let Some(cursor) = next {
+            let page = cursor.list(&self.services.store).await?;
+            next = page.next;
+            for listed in page.items {
+                if *listed.key != *key {
                     return Ok(undelivered);
                 }
-                let id = header.version;
+                let id = listed.header.version;
                 let Some(found) = &self.load(source.key, id).await? else {
                     continue;
                 };

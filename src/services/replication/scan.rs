@@ -5,7 +5,6 @@
 //! itself. It queues a few versions at a time and polls their receipts, so order and bandwidth are
 //! enforced in one place.
 
-use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,13 +12,13 @@ use admin_types::jobs::JobKind;
 use cluster_state::{ReplicationChange, Scan};
 use futures_util::future::join_all;
 use maintenance::{
-    Extent, Job, JobError, KeyVersion, Progress, Step, VersionPages, sync_leaseholders,
+    Extent, Job, JobError, KeyVersion, Progress, Step, VersionCursor, Walk, sync_leaseholders,
 };
 use store::{Receipt, ReceiptState};
 use support::Backoff;
 use tokio::sync::SemaphorePermit;
 use tokio::time::{Instant, sleep_until};
-use types::{ObjectKey, RecordHeader};
+use types::ObjectKey;
 
 use crate::link::Link;
 use crate::status::{Status, Version};
@@ -46,21 +45,15 @@ struct ScanJob<'a> {
     scan: Scan,
     /// The last progress that was stored.
     saved: Scan,
-    pages: VersionPages<'a>,
+    /// The first [`CONCURRENCY`] pending versions are being examined.
+    walk: Walk<VersionCursor, Candidate>,
     /// A permit per page lets a small bucket finish while large ones are being copied to a standby.
     page_permit: Option<SemaphorePermit<'a>>,
-    /// The rest of the last page.
-    listed: VecDeque<KeyVersion>,
-    /// The versions that are being examined, in listing order.
-    window: VecDeque<Candidate>,
-    /// The key of the last counted version. It may have more versions.
-    last_key: Option<Arc<str>>,
 }
 
 /// A version that the target may lack.
 struct Candidate {
-    key: Arc<str>,
-    header: RecordHeader,
+    version: KeyVersion,
     outcome: Option<Examined>,
     next_poll: Instant,
     poll_backoff: Backoff,
@@ -71,10 +64,9 @@ struct Candidate {
 }
 
 impl Candidate {
-    fn new(key: Arc<str>, header: RecordHeader) -> Self {
+    fn new(version: KeyVersion) -> Self {
         Self {
-            key,
-            header,
+            version,
             outcome: None,
             next_poll: Instant::now(),
             poll_backoff: Backoff::new(POLL_INTERVAL_MIN, POLL_INTERVAL_MAX),
@@ -111,15 +103,8 @@ impl Job for ScanJob<'_> {
             // A leaseholder that lacks the rules would queue nothing for writes behind the scan.
             sync_leaseholders(&services.cluster_state, &services.store).await?;
         }
-        while self.window.len() < CONCURRENCY
-            && let Some((key, header)) = self.listed.pop_front()
-        {
-            self.window.push_back(Candidate::new(key, header));
-        }
-        let awaited = self
-            .window
-            .iter()
-            .filter(|candidate| candidate.outcome.is_none());
+        let window = self.walk.pending.iter().take(CONCURRENCY);
+        let awaited = window.filter(|candidate| candidate.outcome.is_none());
         if let Some(next_poll) = awaited.map(|candidate| candidate.next_poll).min() {
             if !self.link.meter.counters.lock().is_online() {
                 progress.set_waiting("the replication target");
@@ -135,40 +120,33 @@ impl Job for ScanJob<'_> {
 
     async fn step(&mut self, progress: &Progress) -> Result<Step, JobError> {
         let link = self.link;
-        if self.window.is_empty() {
-            self.listed
-                .extend(self.pages.next_page().await?.into_iter().flatten());
-        }
-        let polls: Vec<_> = self
-            .window
-            .iter_mut()
-            .map(|candidate| candidate.poll(link))
-            .collect();
+        let list = |cursor: VersionCursor| async move {
+            let page = cursor.list(&link.services.store).await;
+            page.map(|page| page.map_items(Candidate::new))
+        };
+        self.walk.read_page(list).await?;
+        let pending = &mut self.walk.pending;
+        let window = pending.iter_mut().take(CONCURRENCY);
+        let polls = Vec::from_iter(window.map(|candidate| candidate.poll(link)));
         let polled: Result<(), _> = join_all(polls).await.into_iter().collect();
         while let Some(Candidate {
-            key,
-            header,
+            version,
             outcome: Some(outcome),
             ..
-        }) = self
-            .window
-            .pop_front_if(|candidate| candidate.outcome.is_some())
+        }) = pending.pop_front_if(|candidate| candidate.outcome.is_some())
         {
-            if let Some(finished) = self
-                .last_key
-                .replace(Arc::clone(&key))
-                .filter(|last| *last != key)
-            {
+            if let Some(finished) = version.previous_key {
                 self.scan.after = Some(finished.to_string());
             }
-            count(&mut self.scan, outcome, header.size);
-            progress.advance(1);
+            count(&mut self.scan, outcome, version.header.size);
             if let Examined::Failed = outcome {
+                let key = version.key;
                 progress.record_errors(1, format!("failed to replicate a version of {key}"));
             }
         }
+        self.walk.advance(progress);
         polled?;
-        if !(self.pages.is_finished() && self.listed.is_empty() && self.window.is_empty()) {
+        if !self.walk.is_finished() {
             return Ok(Step::Continue);
         }
         let now_ms = link.services.cluster_state.now().as_millis();
@@ -203,19 +181,13 @@ impl Job for ScanJob<'_> {
 impl Link {
     /// Runs a scan from its stored position to its end.
     pub(crate) async fn run_scan(self: Arc<Self>, scan: Scan) {
-        let mut pages = VersionPages::new(&self.services.store, self.bucket, "");
-        if let Some(key) = &scan.after {
-            pages.start_after(key);
-        }
+        let start = VersionCursor::new(self.bucket, "", scan.after.as_deref());
         let job = ScanJob {
             link: &self,
             saved: scan.clone(),
             scan,
-            pages,
+            walk: Walk::new(start),
             page_permit: None,
-            listed: VecDeque::new(),
-            window: VecDeque::new(),
-            last_key: None,
         };
         let target = format!("{} to {}", self.bucket_name, self.config.endpoint);
         self.services
@@ -236,15 +208,11 @@ impl Link {
 
     /// Queues a version if the target may lack it. Returns `None` while the outcome is open.
     async fn examine(&self, candidate: &mut Candidate) -> Result<Option<Examined>, store::Error> {
-        let Candidate {
-            header,
-            next_request,
-            ..
-        } = *candidate;
-        if !self.may_be_due(&candidate.key) {
+        let (header, next_request) = (candidate.version.header, candidate.next_request);
+        if !self.may_be_due(&candidate.version.key) {
             return Ok(Some(Examined::Skipped));
         }
-        let key = ObjectKey::parse(&candidate.key).map_err(|_| store::Error::Damaged)?;
+        let key = ObjectKey::parse(&candidate.version.key).map_err(|_| store::Error::Damaged)?;
         let wait_max = WAIT_MAX + Duration::from_secs(header.size / TRANSFER_RATE_MIN);
         if next_request.is_none() || !self.meter.counters.lock().is_online() {
             candidate.waiting_since = Instant::now();

@@ -1,13 +1,13 @@
 //! Scans the partitions that are assigned to this node for versions with another parity.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use admin_types::jobs::JobKind;
 use admin_types::parity::ClassParity;
 use cluster_state::{ClusterState, StoredParity};
 use serde::{Deserialize, Serialize};
-use store::ParityPage;
+use store::ParityCandidate;
 use support::{Backoff, tick};
 use tokio::time::Instant;
 use types::{BucketId, VersionId};
@@ -15,6 +15,7 @@ use types::{BucketId, VersionId};
 use super::{NamespaceParity, POLL_INTERVAL, stored_parity};
 use crate::runner::checkpoint::SetCheckpoint;
 use crate::runner::{Extent, Job, JobError, Progress, Step};
+use crate::walk::{Page, Walk};
 
 /// The delays between the passes of a scan in which versions keep failing.
 const RETRY_BACKOFF: Backoff = Backoff::new(Duration::from_secs(10), Duration::from_hours(24));
@@ -81,16 +82,18 @@ impl ScanState {
     }
 }
 
+/// [`Pass::bucket`] and [`Pass::after`].
+type Position = (u64, Option<(String, String)>);
+
 /// The partition that is being scanned.
 struct ActiveScan {
     partition: usize,
     state: ScanState,
     /// The request, as it was when the pass was resumed.
     stored: StoredParity,
-    /// The unfinished buckets, by descending ID.
-    buckets: Vec<BucketId>,
-    /// The page after the pass's position, with its remaining candidates.
-    page: Option<ParityPage>,
+    /// The IDs of the buckets that existed at that time.
+    buckets: BTreeSet<u64>,
+    walk: Walk<Position, ParityCandidate>,
 }
 
 pub(super) struct ScanJob<'a> {
@@ -133,7 +136,7 @@ impl<'a> ScanJob<'a> {
                 && retry.is_none_or(|(_, at)| *at <= Instant::now())
                 && (state.requested_parity(&stored).is_some() || namespace.may_reclaim());
             let pass = is_due.then(|| state.resume(&stored))?;
-            let mut buckets = Vec::from_iter(view.buckets.values().map(|bucket| bucket.id()));
+            let buckets = Vec::from_iter(view.buckets.values().map(|bucket| bucket.id()));
             progress.set(
                 pass.scanned,
                 Extent::SetVersions {
@@ -141,14 +144,13 @@ impl<'a> ScanJob<'a> {
                     removed: 0,
                 },
             );
-            buckets.retain(|id| id.as_u64() >= pass.bucket);
-            buckets.sort_by_key(|id| std::cmp::Reverse(id.as_u64()));
+            let walk = Walk::resume((pass.bucket, pass.after.clone()), pass.scanned);
             Some(ActiveScan {
                 partition,
                 state,
                 stored,
-                buckets,
-                page: None,
+                buckets: buckets.iter().map(|id| id.as_u64()).collect(),
+                walk,
             })
         });
     }
@@ -173,8 +175,8 @@ impl Job for ScanJob<'_> {
         let Some(active) = &mut self.active else {
             return Ok(Step::PassFinished);
         };
-        if let Some(&bucket) = active.buckets.last() {
-            active.advance(self.namespace, bucket, progress).await?;
+        if !active.walk.is_finished() {
+            active.advance(self.namespace, progress).await?;
             return Ok(Step::Continue);
         }
         active.state.finish_pass();
@@ -206,7 +208,6 @@ impl ActiveScan {
     async fn advance(
         &mut self,
         namespace: &NamespaceParity<'_>,
-        bucket: BucketId,
         progress: &Progress,
     ) -> Result<(), JobError> {
         let limits = namespace.limits(
@@ -215,42 +216,42 @@ impl ActiveScan {
                 .unwrap_or_default(),
         )?;
         let pass = self.state.resume(&self.stored);
-        let mut page = match self.page.take() {
-            Some(page) => page,
-            None => {
-                let after = pass
-                    .after
-                    .clone()
-                    .filter(|_| pass.bucket == bucket.as_u64());
-                let after = after.and_then(|(key, id)| Some((key, VersionId::parse(&id).ok()?)));
-                let page = namespace
-                    .reencoder
-                    .scan(self.partition, bucket, after, limits)
-                    .await?;
-                progress.advance(page.scanned - page.candidates.len() as u64);
-                page
-            }
+        let (partition, buckets, walk) = (self.partition, &self.buckets, &mut self.walk);
+        let list = |(first, after): Position| async move {
+            let Some(&id) = buckets.range(first..).next() else {
+                return Ok(Page {
+                    items: Vec::new(),
+                    visited: 0,
+                    next: None,
+                });
+            };
+            let after = after.filter(|_| id == first);
+            let after = after.and_then(|(key, id)| Some((key, VersionId::parse(&id).ok()?)));
+            let scan = namespace
+                .reencoder
+                .scan(partition, BucketId::from_u64(id), after, limits);
+            scan.await.map(|page| Page {
+                items: page.candidates,
+                visited: page.scanned,
+                next: Some(match page.next {
+                    Some((key, version)) => (id, Some((key, version.to_string()))),
+                    None => (id + 1, None),
+                }),
+            })
         };
-        let before = page.candidates.len();
+        walk.read_page(list).await?;
         let failed = namespace
-            .change_versions(|| page.candidates.pop(), limits, progress)
+            .change_versions(|| walk.pending.pop_back(), limits, progress)
             .await;
         if namespace.is_ready() {
             pass.failed += failed.len() as u64;
         } else {
-            page.candidates.extend(failed);
+            walk.pending.extend(failed);
         }
-        progress.advance((before - page.candidates.len()) as u64);
-        if !page.candidates.is_empty() {
-            self.page = Some(page);
-            return Ok(());
-        }
-        pass.scanned += page.scanned;
-        pass.bucket = bucket.as_u64();
-        pass.after = page.next.map(|(key, id)| (key, id.to_string()));
-        if pass.after.is_none() {
-            pass.bucket += 1;
-            self.buckets.pop();
+        walk.advance(progress);
+        if let Some(position) = walk.position() {
+            (pass.bucket, pass.after) = position.clone();
+            pass.scanned = walk.visited();
         }
         Ok(())
     }

@@ -5,13 +5,14 @@ use std::sync::Arc;
 
 use cluster_state::{RewrapJob, RewrapProgress, State};
 use futures_util::future::join_all;
-use store::{ListedUpload, UploadsRequest};
+use store::{ListedUpload, Store, UploadsRequest};
 use types::BucketId;
 
 use super::target::JobSpec;
 use super::{Error, Outcome, RewrapItem, Rewrapper, find_key_mismatch};
 use crate::runner::{Extent, Job, JobError, Progress, Step};
-use crate::version_pages::VersionPages;
+use crate::walk::versions::VersionCursor;
+use crate::walk::{Page, Walk};
 
 /// Number of items re-wrapped concurrently, so that their commits share drive syncs.
 const BATCH_SIZE: usize = 16;
@@ -24,27 +25,73 @@ pub(super) struct RewrapPass<'a> {
     spec: JobSpec<'a>,
     has_checked_nodes: bool,
     /// The unfinished buckets.
-    buckets: VecDeque<BucketCursor<'a>>,
-    /// The rest of the first bucket's last page.
-    pending: VecDeque<PendingItem>,
+    buckets: VecDeque<BucketWalk<'a>>,
     totals: RewrapProgress,
     /// The totals before the current key, which may have more versions.
     resume_point: RewrapProgress,
 }
 
-struct BucketCursor<'a> {
+struct BucketWalk<'a> {
     name: &'a str,
     id: BucketId,
+    walk: Walk<Position, PendingItem>,
+}
+
+#[derive(Clone)]
+struct Position {
     /// Uploads come first, so that one that is completed in between is seen as one or the other.
     uploads: Option<UploadsRequest>,
-    versions: VersionPages<'a>,
+    versions: VersionCursor,
 }
 
 struct PendingItem {
     key: Arc<str>,
     item: RewrapItem,
+    /// Whether all versions of the key before were listed before this one.
+    starts_key: bool,
     is_retry: bool,
     outcome: Option<Outcome>,
+}
+
+impl Position {
+    /// Lists the next uploads or versions. Only versions count as progress.
+    async fn list(mut self, store: &Store) -> Result<Page<Self, PendingItem>, store::Error> {
+        let pending = |key, item, starts_key| PendingItem {
+            key,
+            item,
+            starts_key,
+            is_retry: false,
+            outcome: None,
+        };
+        let Some(request) = &mut self.uploads else {
+            let page = self.versions.list(store).await?.map_items(|version| {
+                let item = RewrapItem::Version(version.header.version);
+                pending(version.key, item, version.previous_key.is_some())
+            });
+            return Ok(Page {
+                items: page.items,
+                visited: page.visited,
+                next: page.next.map(|versions| Self {
+                    uploads: None,
+                    versions,
+                }),
+            });
+        };
+        let page = store.multipart().list(request).await?;
+        let mut items = Vec::new();
+        for entry in page.entries {
+            if let ListedUpload::Upload(key, id, _) = entry {
+                items.push(pending(key.as_str().into(), RewrapItem::Upload(id), false));
+                request.after = Some((key, Some(id)));
+            }
+        }
+        self.uploads.take_if(|_| !page.truncated);
+        Ok(Page {
+            items,
+            visited: 0,
+            next: Some(self),
+        })
+    }
 }
 
 impl<'a> RewrapPass<'a> {
@@ -71,26 +118,18 @@ impl<'a> RewrapPass<'a> {
             .filter_map(|(name, bucket)| {
                 let prefix = spec.prefix(name)?;
                 let id = bucket.id();
-                let mut versions = VersionPages::new(&rewrapper.store, id, prefix);
-                let uploads = if name == first_bucket {
-                    versions.start_after(last_key);
-                    None
-                } else {
-                    Some(UploadsRequest {
-                        bucket: id,
-                        prefix: prefix.to_owned(),
-                        after: None,
-                        delimiter: None,
-                        max_entries: UPLOADS_PER_PAGE,
-                        includes_internal: true,
-                    })
-                };
-                Some(BucketCursor {
-                    name,
-                    id,
-                    uploads,
-                    versions,
-                })
+                let after = (name == first_bucket).then_some(last_key);
+                let uploads = after.is_none().then(|| UploadsRequest {
+                    bucket: id,
+                    prefix: prefix.to_owned(),
+                    after: None,
+                    delimiter: None,
+                    max_entries: UPLOADS_PER_PAGE,
+                    includes_internal: true,
+                });
+                let versions = VersionCursor::new(id, prefix, after);
+                let walk = Walk::new(Position { uploads, versions });
+                Some(BucketWalk { name, id, walk })
             });
         Self {
             rewrapper,
@@ -98,7 +137,6 @@ impl<'a> RewrapPass<'a> {
             buckets: buckets.collect(),
             spec,
             has_checked_nodes: false,
-            pending: VecDeque::new(),
             totals: job.progress.clone(),
             resume_point: job.progress.clone(),
         }
@@ -120,49 +158,18 @@ impl<'a> RewrapPass<'a> {
         checked
     }
 
-    /// Lists the next page of the first bucket, or removes the bucket at its end.
-    async fn list_page(&mut self) -> Result<(), Error> {
-        let Some(bucket) = self.buckets.front_mut() else {
+    /// Processes the next items of the first bucket. A blocked item stays pending, and so do those
+    /// after it.
+    async fn process_batch(&mut self, progress: &Progress) -> Result<(), Error> {
+        let Some(BucketWalk { name, id, walk }) = self.buckets.front_mut() else {
             return Ok(());
         };
-        let mut push = |key, item| {
-            self.pending.push_back(PendingItem {
-                key,
-                item,
-                is_retry: false,
-                outcome: None,
-            })
-        };
-        if let Some(request) = &mut bucket.uploads {
-            let page = self.rewrapper.store.multipart().list(request).await?;
-            for entry in page.entries {
-                if let ListedUpload::Upload(key, id, _) = entry {
-                    push(key.as_str().into(), RewrapItem::Upload(id));
-                    request.after = Some((key, Some(id)));
-                }
-            }
-            bucket.uploads.take_if(|_| !page.truncated);
-        } else if let Some(page) = bucket.versions.next_page().await? {
-            for (key, header) in page {
-                push(key, RewrapItem::Version(header.version));
-            }
-        } else {
-            self.buckets.pop_front();
-        }
-        Ok(())
-    }
-
-    /// Processes the first pending items. A blocked item stays pending, and so do those after it.
-    async fn process_batch(
-        &mut self,
-        name: &str,
-        bucket: BucketId,
-        progress: &Progress,
-    ) -> Result<(), Error> {
-        let rewrapper = self.rewrapper;
-        let spec = &self.spec;
+        let (name, bucket) = (*name, *id);
+        let (rewrapper, spec) = (self.rewrapper, &self.spec);
+        walk.read_page(|position| position.list(&rewrapper.store))
+            .await?;
         let mut attempts = Vec::new();
-        for pending in self.pending.iter_mut().take(BATCH_SIZE) {
+        for pending in walk.pending.iter_mut().take(BATCH_SIZE) {
             if pending.outcome.is_none() {
                 attempts.push(async move {
                     let is_retry = std::mem::replace(&mut pending.is_retry, true);
@@ -179,26 +186,28 @@ impl<'a> RewrapPass<'a> {
         while let Some(PendingItem {
             key,
             item,
+            starts_key,
             outcome: Some(outcome),
             ..
-        }) = self
+        }) = walk
             .pending
             .pop_front_if(|pending| pending.outcome.is_some())
         {
+            if starts_key {
+                self.resume_point.clone_from(&self.totals);
+            }
             if let RewrapItem::Version(_) = item {
-                let previous = self.totals.after.as_ref();
-                if previous.is_some_and(|(bucket, previous)| bucket == name && **previous != *key) {
-                    self.resume_point.clone_from(&self.totals);
-                }
                 self.totals.after = Some((name.to_owned(), key.to_string()));
                 self.totals.scanned += 1;
-                progress.advance(1);
             }
             if let Some(error) = &outcome.error {
                 progress.record_errors(1, format!("{name}/{key}: {error}"));
             }
             outcome.add_to_progress(name, &key, &mut self.totals);
         }
+        walk.advance(progress);
+        self.buckets
+            .pop_front_if(|bucket| bucket.walk.is_finished());
         results.into_iter().collect()
     }
 }
@@ -219,21 +228,19 @@ impl Job for RewrapPass<'_> {
         if !self.rewrapper.should_continue(self.spec.id) {
             return Ok(Step::Exit);
         }
-        match self.buckets.front().filter(|_| self.has_checked_nodes) {
-            // Before the first bucket, and after the last.
-            None => {
-                let mismatch = self.check_nodes().await?;
-                if mismatch.is_some() || self.buckets.is_empty() {
-                    self.rewrapper
-                        .finish_job(self.spec.id, self.totals.clone(), mismatch)
-                        .await?;
-                    return Ok(Step::Exit);
-                }
-                self.has_checked_nodes = true;
-            }
-            Some(_) if self.pending.is_empty() => self.list_page().await?,
-            Some(bucket) => self.process_batch(bucket.name, bucket.id, progress).await?,
+        if self.has_checked_nodes && !self.buckets.is_empty() {
+            self.process_batch(progress).await?;
+            return Ok(Step::Continue);
         }
+        // Before the first bucket, and after the last.
+        let mismatch = self.check_nodes().await?;
+        if mismatch.is_some() || self.buckets.is_empty() {
+            self.rewrapper
+                .finish_job(self.spec.id, self.totals.clone(), mismatch)
+                .await?;
+            return Ok(Step::Exit);
+        }
+        self.has_checked_nodes = true;
         Ok(Step::Continue)
     }
 
