@@ -422,6 +422,20 @@ mod tests {
         assert!(job.heal_batch(&progress).await.unwrap().is_none());
     }
 
+    /// Without the count, the advisor reports a long deletion as a stalled job.
+    #[tokio::test(start_paused = true)]
+    async fn purge_counts_its_keys() {
+        let store = store(&memory_drives(), 1);
+        for name in ["a", "b", "c"] {
+            put(&store, name, 900).await;
+        }
+        sleep_secs(1).await;
+        let (slots, fence) = (types::SlotMask::all(), Epoch::new(0, 2));
+        let mut purge = store.mover().purge(0, 0, slots, fence).unwrap();
+        while purge.step().await.unwrap() {}
+        assert_eq!(purge.keys(), 3);
+    }
+
     /// A rebuild that becomes necessary at run time must not wait for a restart.
     #[tokio::test(start_paused = true)]
     async fn drive_that_starts_rebuilding_is_rebuilt() {

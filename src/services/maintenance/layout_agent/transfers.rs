@@ -348,11 +348,16 @@ impl Job for DriveJob<'_> {
                 }
                 has_more
             }
-            Work::Purge(purge) => purge.step().await.unwrap_or_else(|error| {
-                progress.record_errors(1, &error);
-                *self.error = Some(error.to_string());
-                false
-            }),
+            Work::Purge(purge) => {
+                let before = purge.keys();
+                let result = purge.step().await;
+                progress.advance(purge.keys() - before);
+                result.unwrap_or_else(|error| {
+                    progress.record_errors(1, &error);
+                    *self.error = Some(error.to_string());
+                    false
+                })
+            }
         };
         Ok(if has_more {
             runner::Step::Continue

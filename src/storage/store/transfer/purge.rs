@@ -22,6 +22,7 @@ pub struct Purge {
     epoch: Epoch,
     /// `None` until the fences have ended all earlier requests.
     reader: Option<IndexReader>,
+    keys: u64,
 }
 
 impl Purge {
@@ -37,7 +38,13 @@ impl Purge {
             slots,
             epoch,
             reader: None,
+            keys: 0,
         }
+    }
+
+    /// Returns the number of keys visited so far.
+    pub fn keys(&self) -> u64 {
+        self.keys
     }
 
     /// Deletes the queue entries, or the next keys. Returns `false` once nothing is left.
@@ -62,6 +69,7 @@ impl Purge {
                 let Some(name) = reader.peek().await?.map(<[u8]>::to_vec) else {
                     break;
                 };
+                self.keys += 1;
                 let records = Vec::from_iter(reader.take(&name).await?.into_keys());
                 let slot = slot_of_record(self.deployment, &name)
                     .filter(|slot| self.slots.contains(*slot));
