@@ -146,6 +146,8 @@ def test_commands_control_jobs(server):
     [
         {"action": "pause", "job": "heal-queue"},
         {"action": "pause", "job": "unknown"},
+        {"action": "pause", "job": "import"},
+        {"action": "speed", "job": "import", "percent": 50},
         {"action": "speed", "job": "heal", "percent": 0},
         {"action": "speed", "job": "heal", "percent": 101},
         {"action": "budget", "percent": 0},

@@ -9,6 +9,7 @@ import shutil
 import subprocess
 import time
 from concurrent.futures import ThreadPoolExecutor
+from typing import Any
 
 import pytest
 
@@ -29,6 +30,7 @@ from harness.drive_import import (
 )
 from harness.events import Receiver
 from harness.healing import wipe_drive
+from harness.jobs import Job
 from harness.migration import Migration, assert_same, inventory, populate, put_foreign, set_versioning
 from harness.minio import NEEDS_MINIO, Minio, find_program
 from harness.mounts import server_with_disks
@@ -236,6 +238,26 @@ def test_running_minio_blocks_the_import_until_it_stops(load):
         minio.stop()
         wait_for_result(server)
         assert_same(inventory(server), before)
+
+
+def test_import_is_a_job_until_it_ends() -> None:
+    with swap() as (minio, server):
+        fill(minio, 600, 200 * KIB)
+        server.spawn()
+        job = Job(server, "import")
+
+        def is_blocked(entry: dict[str, Any]) -> bool:
+            return bool(entry["state"] == "retrying" and "MinIO is running" in entry["lastError"]["message"])
+
+        def is_copying(entry: dict[str, Any]) -> bool:
+            return bool((entry["target"], entry["total"]) == ("copying", 600) and entry["done"] > 0)
+
+        wait_for_status(server, "MinIO is noticed", lambda status: "blocker" in status)
+        wait_until("the job shows the blocker", lambda: any(map(is_blocked, job.list())), IMPORT_SECONDS)
+        minio.stop()
+        wait_until("the job counts the copies", lambda: any(map(is_copying, job.list())), IMPORT_SECONDS)
+        wait_for_result(server)
+        wait_until("the job is gone", lambda: not job.list())
 
 
 def test_import_shows_progress_and_resumes_after_kills():

@@ -8,8 +8,8 @@ use serde::{Deserialize, Serialize};
 
 /// The budget that lets a node run one step at a time, on average.
 const DEFAULT_BUDGET_PERCENT: u32 = 100;
-/// The budget that lets all jobs run continuously.
-const BUDGET_PERCENT_MAX: u32 = 100 * JobKind::ALL.len() as u32;
+/// The budget that lets all jobs run continuously. The import is outside it.
+const BUDGET_PERCENT_MAX: u32 = 100 * (JobKind::ALL.len() as u32 - 1);
 
 /// A type of background work. Controls apply to all jobs of a kind.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -38,11 +38,13 @@ pub enum JobKind {
     Bulk,
     /// Changes the parity of stored versions.
     Parity,
+    /// Imports and frees MinIO's drives. It has no controls, and is listed only while it has work.
+    Import,
 }
 
 impl JobKind {
     /// All kinds, in the order of their declaration.
-    pub const ALL: [Self; 11] = [
+    pub const ALL: [Self; 12] = [
         Self::Heal,
         Self::HealQueue,
         Self::ManualHeal,
@@ -54,7 +56,13 @@ impl JobKind {
         Self::Relocation,
         Self::Bulk,
         Self::Parity,
+        Self::Import,
     ];
+
+    /// Returns whether the kind can be paused or slowed, and shares the budget.
+    pub fn has_controls(self) -> bool {
+        self != Self::Import
+    }
 
     /// Returns the name in documents, commands, logs and metrics.
     pub fn name(self) -> &'static str {
@@ -70,6 +78,7 @@ impl JobKind {
             Self::Relocation => "relocation",
             Self::Bulk => "bulk",
             Self::Parity => "parity",
+            Self::Import => "import",
         }
     }
 }
@@ -161,7 +170,7 @@ impl ControlChange {
     ///
     /// # Errors
     ///
-    /// Fails if a percentage is out of range, or the job cannot be paused.
+    /// Fails if a percentage is out of range, or the job lacks that control.
     pub fn validate(self) -> Result<(), String> {
         let check_range = |name, percent: Option<u32>, max| {
             if percent.is_some_and(|percent| !(1..=max).contains(&percent)) {
@@ -177,6 +186,12 @@ impl ControlChange {
                  drive. Lower its speed instead."
                     .to_owned(),
             ),
+            // This also keeps the kind out of the Raft log.
+            Self::Pause { job } | Self::Resume { job } | Self::Speed { job, .. }
+                if !job.has_controls() =>
+            {
+                Err(format!("{job} cannot be paused or slowed."))
+            }
             Self::Pause { .. } | Self::Resume { .. } => Ok(()),
             Self::Speed { percent, .. } => check_range("speed", percent, 100),
             Self::Budget { percent } => check_range("budget", percent, BUDGET_PERCENT_MAX),
@@ -319,5 +334,13 @@ mod tests {
             assert_eq!(serde_json::json!(kind), kind.name());
             assert_eq!(kind.name().parse(), Ok(kind));
         }
+    }
+
+    #[test]
+    fn import_rejects_every_control() {
+        let (job, percent) = (JobKind::Import, None);
+        assert!(ControlChange::Pause { job }.validate().is_err());
+        assert!(ControlChange::Resume { job }.validate().is_err());
+        assert!(ControlChange::Speed { job, percent }.validate().is_err());
     }
 }

@@ -43,7 +43,7 @@ impl Importer {
             if phase != ImportPhase::Freeing {
                 self.set_blocker(result.err());
             }
-            self.wait_for_change(delay).await;
+            self.wait_for_next_attempt(delay).await;
         }
     }
 

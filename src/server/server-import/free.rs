@@ -4,6 +4,7 @@ use std::fs;
 use std::io::{self, ErrorKind};
 use std::path::{Path, PathBuf};
 
+use maintenance::Progress;
 use minio_drives::{SARSEN_DIR, SYSTEM_BUCKET};
 use serde_json::{Value, json};
 use types::BucketName;
@@ -83,7 +84,8 @@ pub(crate) fn disable(drive: &Path, source: &str) -> io::Result<()> {
 }
 
 /// Deletes the objects and the state of MinIO from a drive, if [`disable`] has marked it.
-pub(crate) fn delete(drive: &Path) -> io::Result<()> {
+/// `progress` counts the files of objects.
+pub(crate) fn delete(drive: &Path, progress: &Progress) -> io::Result<()> {
     let format = Format::read(drive);
     if !format.is_freed {
         return Ok(());
@@ -92,7 +94,7 @@ pub(crate) fn delete(drive: &Path) -> io::Result<()> {
         let name = bucket.file_name().and_then(|name| name.to_str());
         // Only its place shows that a plain file is an object.
         if !format.is_plain || name.is_some_and(|name| BucketName::parse(name).is_ok()) {
-            delete_objects(&bucket, &format)?;
+            delete_objects(&bucket, &format, progress)?;
             remove_if_empty(&bucket)?;
         }
     }
@@ -108,7 +110,7 @@ pub(crate) fn delete(drive: &Path) -> io::Result<()> {
 }
 
 /// Deletes MinIO's files below `directory`. Other files stay, with the directories beside them.
-fn delete_objects(directory: &Path, format: &Format) -> io::Result<()> {
+fn delete_objects(directory: &Path, format: &Format, progress: &Progress) -> io::Result<()> {
     if is_nested_drive(directory) {
         let directory = directory.display();
         tracing::warn!(%directory, "not freeing a directory that looks like another drive");
@@ -130,6 +132,7 @@ fn delete_objects(directory: &Path, format: &Format) -> io::Result<()> {
             has_directories = true;
         } else if kind.is_file() && is_object {
             fs::remove_file(entry.path())?;
+            progress.advance(1);
         } else {
             has_other_files = true;
         }
@@ -143,7 +146,7 @@ fn delete_objects(directory: &Path, format: &Format) -> io::Result<()> {
             let path = entry.path();
             let is_foreign = has_other_files && fs::read_dir(&path)?.next().is_none();
             if !is_foreign {
-                delete_objects(&path, format)?;
+                delete_objects(&path, format, progress)?;
                 remove_if_empty(&path)?;
             }
         }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use admin_api::response::AdminResponse;
 use admin_api::{AdminContext, Deployment, ImportOp};
 use admin_types::import::{ImportList, ImportPhase, ImportStatus};
+use admin_types::jobs::JobKind;
 use bytes::Bytes;
 use cluster_state::{FormatLevel, State};
 use futures_util::future::BoxFuture;
@@ -167,6 +168,17 @@ impl Importer {
             }
         };
         let _ = timeout(interval, changed).await;
+    }
+
+    /// Like [`Self::wait_for_change`]. Meanwhile, `admin jobs` shows this node's blocker, if any.
+    pub(crate) async fn wait_for_next_attempt(&self, interval: Duration) {
+        let blocker = self.work.lock().blocker.clone();
+        let _retrying = blocker.map(|reason| {
+            let job = self.node.jobs.track(JobKind::Import, "");
+            job.progress.record_step_error(reason);
+            job
+        });
+        self.wait_for_change(interval).await;
     }
 
     /// Returns what anonymous clients learn, as a phrase that follows "This node is".
@@ -358,7 +370,10 @@ impl Importer {
                 if !have_reached(&reports, FreeingStep::Disabled) {
                     return Ok(());
                 }
-                self.on_local_drives(free::delete).await?;
+                let job = self.node.jobs.track(JobKind::Import, "freeing");
+                let progress = Arc::clone(&job.progress);
+                self.on_local_drives(move |drive| free::delete(drive, &progress))
+                    .await?;
                 tracing::info!("deleted MinIO's files from this node's drives");
                 FreeingStep::Deleted
             }

@@ -138,7 +138,7 @@ impl Importer {
             self.check_not_running(&reports)?;
             match self.list_silent(&reports) {
                 Some(nodes) if started.elapsed() < NODE_WAIT => {
-                    meter.show("waiting for nodes", &nodes);
+                    meter.show_waiting("waiting for nodes", &nodes, "all nodes to respond");
                     sleep(POLL_INTERVAL).await;
                 }
                 _ => return Ok(reports),
@@ -306,8 +306,9 @@ impl Pass<'_> {
                 return Ok(());
             }
             let detail = format!("{} left", format_time(seconds));
+            let step = "making sure that MinIO has stopped";
             self.meter
-                .show("making sure that MinIO has stopped", &detail);
+                .show_waiting(step, &detail, "MinIO's drives to stay unchanged");
             sleep(POLL_INTERVAL).await;
         }
     }
@@ -373,14 +374,7 @@ impl Pass<'_> {
         let mut doubtful = Vec::new();
         let has_moved = self.record.has_moved;
         let (meter, has_all_settings) = (&mut self.meter, &mut self.has_all_settings);
-        let mut show = |survey: Survey| {
-            let detail = format!(
-                "{} versions, {}",
-                survey.versions,
-                format_size(survey.bytes)
-            );
-            meter.show("counting", &detail);
-        };
+        let mut show = |survey| meter.show_survey(survey);
         show(Survey::default());
         let add = |obstacle: Obstacle| {
             let entry = ImportFinding {

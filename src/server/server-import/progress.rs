@@ -1,8 +1,10 @@
-//! Publishes the progress of a pass, for the waiting page, the log and the metrics.
+//! Publishes the progress of a pass, for the waiting page, the log, the metrics and `admin jobs`.
 
 use std::time::Duration;
 
 use admin_types::import::ImportProgress;
+use admin_types::jobs::JobKind;
+use maintenance::{Extent, ListedJob};
 use migrate::{Phase, Progress};
 use minio_source::Survey;
 use tokio::time::Instant;
@@ -18,6 +20,8 @@ pub(crate) struct Meter<'a> {
     /// What MinIO's drives hold.
     pub(crate) survey: Survey,
     step: &'static str,
+    /// Each step is a job, because it has its own total and rate.
+    job: ListedJob<'a>,
     step_started: Instant,
     logged: Instant,
 }
@@ -28,14 +32,36 @@ impl<'a> Meter<'a> {
             importer,
             survey: Survey::default(),
             step: "",
+            job: importer.node.jobs.track(JobKind::Import, ""),
             step_started: Instant::now(),
             logged: Instant::now(),
         }
     }
 
-    /// Shows a step that copies nothing.
-    pub(crate) fn show(&mut self, step: &'static str, detail: &str) {
-        self.publish(step, detail, ImportProgress::default());
+    /// Shows a step that waits for `condition`, which is a noun phrase.
+    pub(crate) fn show_waiting(
+        &mut self,
+        step: &'static str,
+        detail: &str,
+        condition: &'static str,
+    ) {
+        self.publish(step, detail, 0, ImportProgress::default());
+        self.job.progress.set_waiting(condition);
+    }
+
+    /// Shows how far the survey has come.
+    pub(crate) fn show_survey(&mut self, survey: Survey) {
+        let detail = format!(
+            "{} versions, {}",
+            survey.versions,
+            format_size(survey.bytes)
+        );
+        self.publish(
+            "counting",
+            &detail,
+            survey.versions,
+            ImportProgress::default(),
+        );
     }
 
     /// Shows a step of the engine.
@@ -54,8 +80,15 @@ impl<'a> Meter<'a> {
         };
         let listed = format!("{} of {versions} versions", progress.listed);
         let step = match progress.phase {
-            Phase::Scan => return self.show("comparing", &listed),
-            Phase::Verify => return self.publish("verifying", &listed, shown),
+            Phase::Scan => {
+                return self.publish(
+                    "comparing",
+                    &listed,
+                    progress.listed,
+                    ImportProgress::default(),
+                );
+            }
+            Phase::Verify => return self.publish("verifying", &listed, progress.listed, shown),
             Phase::Copy => "copying",
         };
         let remaining = progress.remaining_time(self.step_started.elapsed());
@@ -72,15 +105,25 @@ impl<'a> Meter<'a> {
                 None => "unknown".to_owned(),
             }
         );
-        self.publish(step, &detail, shown);
+        self.publish(step, &detail, shown.versions, shown);
     }
 
-    fn publish(&mut self, step: &'static str, detail: &str, counters: ImportProgress) {
+    /// `done` is the number of versions that the step has visited.
+    fn publish(&mut self, step: &'static str, detail: &str, done: u64, counters: ImportProgress) {
         let text = format!("{step} ({detail})");
         let is_new = std::mem::replace(&mut self.step, step) != step;
         if is_new {
             self.step_started = Instant::now();
+            self.job = self.importer.node.jobs.track(JobKind::Import, step);
+            let extent = match self.survey.versions {
+                0 => Extent::Unknown,
+                versions => Extent::Items(versions),
+            };
+            // The work of earlier passes must not count towards the rate.
+            self.job.progress.set(done, extent);
         }
+        let job = &self.job.progress;
+        job.advance(done.saturating_sub(job.done()));
         // The cause of an earlier failure would have ended this attempt by now.
         if self.step_started.elapsed() >= LOG_INTERVAL {
             self.importer.set_blocker(None);

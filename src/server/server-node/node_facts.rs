@@ -218,7 +218,8 @@ impl LocalNode {
         let kinds = self.jobs.report(&|_| None).into_iter();
         kinds
             // A user's rate limit or large objects must not make the cluster unhealthy.
-            .filter(|status| status.kind != JobKind::Bulk)
+            // The import has findings of its own.
+            .filter(|status| !matches!(status.kind, JobKind::Bulk | JobKind::Import))
             .filter_map(|mut status| {
                 let jobs = &mut status.jobs;
                 jobs.retain(|job| job.has_work && job.state != JobState::Paused);

@@ -6,6 +6,8 @@
 //! Jobs of one kind take turns. Different kinds share the budget but no lock, so a step that waits
 //! for a key server cannot hold up a rebuild. Jobs that each use the drives of one erasure set
 //! run in parallel.
+//!
+//! Work that paces itself is only reported, through a [`ListedJob`].
 
 mod budget;
 pub(crate) mod checkpoint;
@@ -101,18 +103,19 @@ struct Lane {
     last_step: Mutex<Option<(Instant, Duration)>>,
 }
 
-/// Removes a job from its group when it ends or is cancelled.
-struct Registration<'a> {
+/// The entry of a job in the reports of its node. Dropping it ends the job.
+pub struct ListedJob<'a> {
     group: &'a JobGroup,
-    progress: &'a Arc<Progress>,
+    /// Receives the job's progress.
+    pub progress: Arc<Progress>,
 }
 
-impl Drop for Registration<'_> {
+impl Drop for ListedJob<'_> {
     fn drop(&mut self) {
         self.progress.finish_pass();
-        *self.group.last_ended.lock() = Arc::clone(self.progress);
+        *self.group.last_ended.lock() = Arc::clone(&self.progress);
         let mut jobs = self.group.jobs.lock();
-        jobs.retain(|job| !Arc::ptr_eq(job, self.progress));
+        jobs.retain(|job| !Arc::ptr_eq(job, &self.progress));
         if jobs.is_empty() {
             // A later job must not wait for the step of one that was stopped.
             *self.group.lane.last_step.lock() = None;
@@ -138,6 +141,20 @@ impl JobRunner {
         &self.groups[kind as usize]
     }
 
+    fn register(&self, kind: JobKind, target: &str) -> ListedJob<'_> {
+        let group = self.group(kind);
+        let progress = Arc::new(Progress::new(target, &group.counters));
+        group.jobs.lock().push(Arc::clone(&progress));
+        ListedJob { group, progress }
+    }
+
+    /// Lists work as running, without throttling it. Its kind must have no controls.
+    pub fn track(&self, kind: JobKind, target: &str) -> ListedJob<'_> {
+        let job = self.register(kind, target);
+        job.progress.start_pass();
+        job
+    }
+
     /// Runs `job` until it exits. `target` distinguishes it from other jobs of its kind.
     pub async fn run(&self, kind: JobKind, target: &str, job: impl Job) {
         self.run_in_lane(kind, &self.group(kind).lane, target, job)
@@ -157,10 +174,8 @@ impl JobRunner {
     }
 
     async fn run_in_lane(&self, kind: JobKind, lane: &Lane, target: &str, mut job: impl Job) {
-        let group = self.group(kind);
-        let progress = &Arc::new(Progress::new(target, &group.counters));
-        group.jobs.lock().push(Arc::clone(progress));
-        let _registration = Registration { group, progress };
+        let listed = self.register(kind, target);
+        let progress = &*listed.progress;
         let mut backoff = Backoff::new(RETRY_DELAY_MIN, RETRY_DELAY_MAX);
         loop {
             let turn = self.take_turn(kind, lane, &mut job, progress);
@@ -259,6 +274,9 @@ impl JobRunner {
     }
 
     fn speed_percent(&self, kind: JobKind) -> f64 {
+        if !kind.has_controls() {
+            return 100.0;
+        }
         let budget = budget::Budget {
             controls: self.environment.job_controls(),
             scrub_percent: self.config.current().scrub_duty_percent,
@@ -270,7 +288,8 @@ impl JobRunner {
         })
     }
 
-    /// Returns the status of all kinds of jobs. `estimate` counts the items in an extent.
+    /// Returns the status of the kinds that have controls or work. `estimate` counts the items in an
+    /// extent.
     pub fn report(&self, estimate: &dyn Fn(&Extent) -> Option<u64>) -> Vec<KindStatus> {
         let describe = |kind| {
             let group = self.group(kind);
@@ -294,7 +313,14 @@ impl JobRunner {
                 omitted,
             }
         };
-        JobKind::ALL.map(describe).into()
+        // Nodes at format level 9 reject a report with `import`, which needs level 10.
+        let is_listed =
+            |kind: &JobKind| kind.has_controls() || !self.group(*kind).jobs.lock().is_empty();
+        JobKind::ALL
+            .into_iter()
+            .filter(is_listed)
+            .map(describe)
+            .collect()
     }
 }
 

@@ -142,8 +142,8 @@ impl Progress {
         }
     }
 
-    /// Returns whether the error is the first since a successful step.
-    pub(super) fn record_step_error(&self, error: impl Display) -> bool {
+    /// Shows the job as retrying. Returns whether the error is the first since a successful step.
+    pub fn record_step_error(&self, error: impl Display) -> bool {
         self.record_errors(1, error);
         !std::mem::replace(&mut self.state.lock().is_retrying, true)
     }

@@ -285,3 +285,24 @@ async fn failed_step_is_reported_and_retried() {
         JobState::Running
     );
 }
+
+#[tokio::test(start_paused = true)]
+async fn tracked_work_is_listed_while_it_lasts_and_takes_no_budget() {
+    let fixture = Fixture::new();
+    let is_listed = || {
+        let report = fixture.runner.report(&|_| None);
+        report.iter().any(|status| status.kind == JobKind::Import)
+    };
+    assert!(!is_listed());
+    fixture.control(ControlChange::Budget { percent: Some(10) });
+    let job = fixture.runner.track(JobKind::Import, "copying");
+    job.progress.advance(250);
+    let status = fixture.status(JobKind::Import);
+    assert_eq!((status.speed_percent, status.counters.items), (100.0, 250));
+    let shown = &status.jobs[0];
+    assert_eq!((shown.state, shown.done), (JobState::Running, 250));
+    assert_eq!((&*shown.target, shown.eta_seconds), ("copying", Some(3)));
+    assert_eq!(fixture.status(JobKind::Heal).speed_percent, 10.0);
+    drop(job);
+    assert!(!is_listed());
+}

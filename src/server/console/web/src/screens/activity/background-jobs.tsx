@@ -130,7 +130,10 @@ export function BackgroundJobs() {
               {
                 header: "",
                 cell: (row) =>
-                  mayChange && <Controls row={row} speed={list.controls.speeds[row.kind]} />,
+                  mayChange &&
+                  row.kind !== "import" && (
+                    <Controls row={row} speed={list.controls.speeds[row.kind]} />
+                  ),
               },
             ]}
           />
