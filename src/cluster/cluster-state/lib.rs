@@ -67,6 +67,7 @@ mod layouts;
 mod limits;
 mod links;
 mod member;
+mod metrics;
 mod mirror;
 mod node_ca;
 mod nodes;

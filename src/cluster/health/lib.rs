@@ -30,6 +30,7 @@
 
 mod assessment;
 mod cluster;
+mod metrics;
 mod raft;
 mod rows;
 mod set;

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, ready};
 
+use metrics_page::{Page, Scope};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// Totals of connections to or from other nodes. Bytes are HTTP/2 frames, without TLS overhead.
@@ -20,6 +21,26 @@ pub struct Traffic {
     pub connect_failures: u64,
     /// Outgoing connections that ended after they were established.
     pub disconnects: u64,
+}
+
+impl Traffic {
+    /// Writes the totals as those of all connections of this node.
+    pub fn write_metrics(self, page: &mut Page) {
+        if !page.covers(&[Scope::Cluster, Scope::Node]) {
+            return;
+        }
+        let help = "Bytes sent to other nodes.";
+        page.counter("minio_inter_node_traffic_sent_bytes", help, self.sent_bytes);
+        let name = "minio_inter_node_traffic_received_bytes";
+        let help = "Bytes received from other nodes.";
+        page.counter(name, help, self.received_bytes);
+        let name = "minio_inter_node_traffic_dial_errors";
+        let help = "Failed attempts to connect to another node.";
+        page.counter(name, help, self.connect_failures);
+        let name = "minio_inter_node_traffic_errors_total";
+        let help = "Failed attempts to connect, and lost connections.";
+        page.counter(name, help, self.connect_failures + self.disconnects);
+    }
 }
 
 impl Sum for Traffic {

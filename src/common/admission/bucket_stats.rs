@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use metrics_page::{Page, labels};
 use parking_lot::RwLock;
 use types::Timestamp;
 
@@ -23,26 +24,26 @@ const IDLE_SECS_MAX: u64 = 3600;
 
 /// The counters of one operation on one bucket.
 #[derive(Debug, Default)]
-pub struct OperationCounters {
+struct OperationCounters {
     /// Responses by the first bound in [`TTFB_SECONDS`] that they met, then all slower ones.
-    pub responses: [AtomicU64; TTFB_SECONDS.len() + 1],
+    responses: [AtomicU64; TTFB_SECONDS.len() + 1],
     /// Responses with a 4xx status.
-    pub client_errors: AtomicU64,
+    client_errors: AtomicU64,
     /// Responses with a 5xx status, and those aborted by a server error.
-    pub server_errors: AtomicU64,
+    server_errors: AtomicU64,
     /// Requests whose client disconnected before the response began.
-    pub canceled: AtomicU64,
+    canceled: AtomicU64,
     /// Requests that have not ended.
-    pub in_flight: AtomicU64,
+    in_flight: AtomicU64,
     /// Bytes of request bodies.
-    pub received_bytes: AtomicU64,
+    received_bytes: AtomicU64,
     /// Bytes of response bodies.
-    pub sent_bytes: AtomicU64,
+    sent_bytes: AtomicU64,
     last_request_secs: AtomicU64,
 }
 
 /// The counters of one bucket, by operation.
-pub type BucketCounters = BTreeMap<&'static str, Arc<OperationCounters>>;
+type BucketCounters = BTreeMap<&'static str, Arc<OperationCounters>>;
 
 /// The request counters of all buckets on this node.
 #[derive(Debug, Default)]
@@ -81,12 +82,71 @@ impl BucketStats {
     }
 
     /// Returns the counters of one bucket, or of all.
-    pub fn select(&self, bucket: Option<&str>) -> Vec<(String, BucketCounters)> {
+    fn select(&self, bucket: Option<&str>) -> Vec<(String, BucketCounters)> {
         let table = self.0.read();
         let all = table.buckets.iter();
         all.filter(|(name, _)| bucket.is_none_or(|bucket| bucket == *name))
             .map(|(name, counters)| (name.clone(), counters.clone()))
             .collect()
+    }
+
+    /// Writes the counters, which only the pages about buckets have.
+    pub fn write_metrics(&self, page: &mut Page) {
+        if !page.is_per_bucket() {
+            return;
+        }
+        let buckets = self.select(page.bucket());
+        let mut rows = page.rows(&buckets, |(bucket, _)| labels(&[("bucket", bucket)]));
+        let help = "Bytes of request bodies received for a bucket.";
+        rows.counter("minio_bucket_traffic_received_bytes", help, |(_, all)| {
+            sum(all.values().map(|counters| &counters.received_bytes))
+        });
+        let help = "Bytes of response bodies sent for a bucket.";
+        rows.counter("minio_bucket_traffic_sent_bytes", help, |(_, all)| {
+            sum(all.values().map(|counters| &counters.sent_bytes))
+        });
+
+        let mut operations = Vec::new();
+        for (bucket, all) in &buckets {
+            for (operation, counters) in all {
+                operations.push((page.operation_label(operation), bucket, counters));
+            }
+        }
+        let mut rows = page.rows(&operations, |(api, bucket, _)| {
+            labels(&[("api", api), ("bucket", bucket)])
+        });
+        let name = "minio_bucket_requests_total";
+        let help = "S3 requests handled for a bucket.";
+        rows.counter(name, help, |(.., counters)| sum(&counters.responses));
+        let name = "minio_bucket_requests_4xx_errors_total";
+        let help = "Requests for a bucket that returned 4xx.";
+        rows.counter(name, help, |(.., of)| of.client_errors.load(Relaxed));
+        let name = "minio_bucket_requests_5xx_errors_total";
+        let help = "Requests for a bucket that returned 5xx or whose response was aborted.";
+        rows.counter(name, help, |(.., of)| of.server_errors.load(Relaxed));
+        let name = "minio_bucket_requests_canceled_total";
+        let help = "Requests for a bucket whose client disconnected before the response.";
+        rows.counter(name, help, |(.., of)| of.canceled.load(Relaxed));
+        let name = "minio_bucket_requests_inflight_total";
+        let help = "Requests in flight for a bucket.";
+        rows.gauge(name, help, |(.., of)| of.in_flight.load(Relaxed));
+
+        let bounds = TTFB_SECONDS.iter().map(|bound| format!("{bound:.3}"));
+        let bounds = Vec::from_iter(bounds.chain(["+Inf".to_owned()]));
+        let mut cumulative = Vec::new();
+        for (api, bucket, counters) in &operations {
+            let mut within = 0;
+            for (le, count) in bounds.iter().zip(&counters.responses) {
+                within += count.load(Relaxed);
+                cumulative.push((api, bucket, le, within));
+            }
+        }
+        let mut rows = page.rows(cumulative, |(api, bucket, le, _)| {
+            labels(&[("api", api), ("bucket", bucket), ("le", le)])
+        });
+        let name = "minio_bucket_requests_ttfb_seconds_distribution";
+        let help = "Cumulative distribution of the time to first byte for a bucket, in seconds.";
+        rows.counter(name, help, |(.., within)| *within);
     }
 
     /// Removes the counters of deleted buckets, and of idle ones if the table is full.
@@ -126,6 +186,10 @@ impl BucketStats {
             Arc::clone(counters.entry(operation).or_default())
         })
     }
+}
+
+fn sum<'a>(counters: impl IntoIterator<Item = &'a AtomicU64>) -> u64 {
+    counters.into_iter().map(|count| count.load(Relaxed)).sum()
 }
 
 /// Counts one request towards its bucket. The request is in flight until all clones are dropped.
@@ -203,7 +267,33 @@ impl Drop for RequestState {
 
 #[cfg(test)]
 mod tests {
+    use metrics_page::Endpoint;
+
     use super::*;
+
+    #[test]
+    fn only_the_selected_bucket_is_reported_with_cumulative_latencies() {
+        let stats = Arc::new(BucketStats::default());
+        for (bucket, millis) in [("photos", 1), ("photos", 60), ("other", 1)] {
+            let request = stats.track_request();
+            request.begin(bucket, "GetObject", Timestamp::from_millis(0));
+            request.record_response(200, Duration::from_millis(millis));
+        }
+        let page = |path| {
+            let mut page = Page::new(Endpoint::parse(path).unwrap(), "a:1");
+            stats.write_metrics(&mut page);
+            page
+        };
+        let v2 = page("/minio/v2/metrics/bucket");
+        let within = |le| {
+            let labels = [("api", "getobject"), ("bucket", "photos"), ("le", le)];
+            v2.value("minio_bucket_requests_ttfb_seconds_distribution", &labels)
+        };
+        assert_eq!(["0.050", "+Inf"].map(within), [Some(1.0), Some(2.0)]);
+        let (_, text) = page("/minio/metrics/v3/bucket/api/photos").finish();
+        assert!(text.contains("\"photos\"") && !text.contains("\"other\""));
+        assert_eq!(page("/minio/metrics/v3").finish().1, "");
+    }
 
     #[test]
     fn full_table_overflows_until_idle_buckets_are_evicted() {

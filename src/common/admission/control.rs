@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use admin_types::tenants::CallerClass;
+use admin_types::tenants::{self, CallerClass};
+use metrics_page::{Page, Scope, labels};
 use parking_lot::Mutex;
 use support::LogLimiter;
 use tokio::time::{Instant, sleep};
 
 use crate::allocator::{Account, Budget};
 use crate::limit::{Limit, Resource};
-use crate::meter::Meters;
+use crate::meter::{Meters, busiest};
 use crate::pool::{Permit, Pool};
 use crate::table::{Eviction, Table};
 use crate::turns::ContentionDetector;
@@ -22,6 +23,8 @@ const UNAUTHENTICATED_CONNECTIONS_MIN: usize = 512;
 const UNAUTHENTICATED_CONNECTIONS_PER_SLOT: usize = 2;
 /// One concurrent read for an unbuffered download is allowed per this many bytes of memory.
 const MEMORY_PER_DOWNLOAD_READ: usize = 16 << 20;
+/// How many users have metrics of their own.
+const REPORTED_USERS_MAX: usize = 20;
 /// How often to retry while no connection can be evicted.
 const EVICTION_RETRY_INTERVAL: Duration = Duration::from_millis(2);
 
@@ -179,6 +182,43 @@ impl AdmissionControl {
             .lock()
             .get(&limit)
             .map_or(0, |rejections| rejections.total)
+    }
+
+    /// Writes the use of each limit, and the load of the busiest users.
+    pub fn write_metrics(&self, page: &mut Page) {
+        if !page.covers(&[Scope::Cluster, Scope::Node]) {
+            return;
+        }
+        let name = "minio_s3_requests_waiting_total";
+        let help = "Requests waiting for a request slot.";
+        page.gauge(name, help, self.waiting_requests());
+        let label = |limit: &Limit| labels(&[("limit", limit.name())]);
+        let mut resources = page.rows(self.occupancy(), |entry| label(&entry.limit));
+        let help = "Request slots, bytes or connections in use.";
+        resources.gauge("sarsen_admission_used", help, |entry| entry.used);
+        let help = "Request slots, bytes or connections allowed.";
+        resources.gauge("sarsen_admission_capacity", help, |entry| entry.capacity);
+        let mut limits = page.rows(Limit::all(), label);
+        let name = "sarsen_admission_rejected_total";
+        let help = "Requests rejected and connections closed at a limit.";
+        limits.counter(name, help, |&limit| self.rejection_count(limit));
+
+        if page.hides_users {
+            return;
+        }
+        let users = self.meters.activity(tenants::Scope::User);
+        let mut users = page.rows(busiest(users, REPORTED_USERS_MAX), |user| {
+            let subject = &user.subject;
+            labels(&[("class", subject.class.name()), ("user", &subject.name)])
+        });
+        let help = "S3 requests per second of the busiest users.";
+        users.gauge("sarsen_user_request_rate", help, |user| user.requests);
+        let help = "Bytes per second that the busiest users upload and download.";
+        users.gauge("sarsen_user_bandwidth_bytes", help, |user| user.bandwidth);
+        let help = "SlowDown responses per second to the busiest users.";
+        users.gauge("sarsen_user_rejection_rate", help, |user| user.rejected);
+        let help = "Running and waiting requests of the busiest users.";
+        users.gauge("sarsen_user_active_requests", help, |user| user.active);
     }
 
     pub(crate) fn pool(&self, resource: Resource) -> &Arc<Pool> {

@@ -26,9 +26,7 @@ mod turns;
 
 pub use admin_types::tenants::CallerClass;
 pub use allocator::Account;
-pub use bucket_stats::{
-    BucketCounters, BucketRequest, BucketStats, OperationCounters, TTFB_SECONDS,
-};
+pub use bucket_stats::{BucketRequest, BucketStats, TTFB_SECONDS};
 pub use connection::{Buffering, Connection, DOWNLOAD_PIECE_LEN, Proposal};
 pub use control::{AdmissionControl, Occupancy};
 pub use limit::{Limit, Resource};

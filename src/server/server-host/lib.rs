@@ -11,8 +11,10 @@ pub mod certs;
 pub mod cpu;
 pub mod disks;
 pub mod fs_check;
+pub mod host_gauges;
 pub mod metrics;
 pub mod panics;
+pub mod process_stats;
 pub mod profile;
 pub mod secret;
 pub mod shutdown;
@@ -172,7 +174,7 @@ fn parse_meminfo(text: &str) -> HostMemory {
 /// Returns the bytes in the line `NAME: N kB` of a file in `/proc`, or 0 if there is none.
 ///
 /// The parsers of `procfs` reject a file that lacks any standard field, as a sandbox's may.
-pub fn parse_proc_size(text: &str, name: &str) -> u64 {
+pub(crate) fn parse_proc_size(text: &str, name: &str) -> u64 {
     let kib = text.lines().find_map(|line| {
         let value = line.strip_prefix(name)?.strip_prefix(':')?;
         value.split_whitespace().next()?.parse::<u64>().ok()

@@ -1,7 +1,7 @@
 //! Counters of the web console. All label values are constants.
 
 use http::StatusCode;
-use prometheus::core::Collector;
+use metrics_page::{Page, Scope};
 use prometheus::{IntCounter, IntCounterVec, Opts};
 
 const SIGN_IN_METHODS: [&str; 3] = ["password", "ldap", "oidc"];
@@ -93,15 +93,14 @@ impl ConsoleCounters {
         Ok(counters)
     }
 
-    /// Returns all counters, for rendering.
-    pub fn collectors(&self) -> [&dyn Collector; 5] {
-        [
-            &self.sign_ins,
-            &self.requests,
-            &self.link_uses,
-            &self.zip_downloads,
-            &self.zip_bytes,
-        ]
+    pub(crate) fn write_metrics(&self, page: &mut Page) {
+        if page.covers(&[Scope::Node]) {
+            page.collect(&self.sign_ins);
+            page.collect(&self.requests);
+            page.collect(&self.link_uses);
+            page.collect(&self.zip_downloads);
+            page.collect(&self.zip_bytes);
+        }
     }
 
     /// Records a sign-in with the method `password`, `ldap` or `oidc`.

@@ -5,7 +5,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant, SystemTime};
 
 use admission::{AdmissionControl, BucketStats, TTFB_SECONDS};
+use metrics_page::{Page, Scope, labels};
+use prometheus::core::Collector;
 use prometheus::{HistogramOpts, HistogramVec, IntCounter, IntCounterVec, IntGauge, Opts};
+use types::Timestamp;
 
 use crate::client_load::ClientLoad;
 use crate::console_counters::ConsoleCounters;
@@ -20,9 +23,9 @@ pub struct Metrics {
     /// Whether S3 clients are active.
     pub demand: Arc<ClientLoad>,
     /// The start of the process, for the uptime.
-    pub started: Instant,
+    started: Instant,
     /// The start of the process by the wall clock.
-    pub started_at: SystemTime,
+    started_at: SystemTime,
     /// Time to first byte by `api`, for requests with any outcome.
     pub ttfb: HistogramVec,
     /// Responses with a 4xx status, by `api`.
@@ -141,6 +144,81 @@ impl Metrics {
             _ => {}
         }
     }
+
+    /// Writes all counters, and the uptime.
+    pub fn write_metrics(&self, page: &mut Page) {
+        self.admission.write_metrics(page);
+        self.buckets.write_metrics(page);
+        self.console.write_metrics(page);
+        if !page.covers(&[Scope::Cluster, Scope::Node]) {
+            return;
+        }
+        let started_s = Timestamp::from(self.started_at).as_secs();
+        let help = "When the server started.";
+        page.gauge("minio_node_process_starttime_seconds", help, started_s);
+        let (help, uptime) = (
+            "Uptime of the server.",
+            self.started.elapsed().as_secs_f64(),
+        );
+        page.gauge("minio_node_process_uptime_seconds", help, uptime);
+        page.collect(&self.received);
+        page.collect(&self.sent);
+        page.collect(&self.panics);
+        page.collect(&self.skewed);
+        page.collect(&self.extensions);
+        page.collect(&self.preflights);
+        page.collect(&self.website_requests);
+        page.collect(&self.in_flight);
+        self.write_operations(page);
+    }
+
+    /// Writes the request counts of each operation that has been called, including zero error
+    /// counts.
+    ///
+    /// Except in version 1, the time-to-first-byte histogram is written as a counter, because
+    /// MinIO's dashboards query it without the `_bucket` suffix.
+    fn write_operations(&self, page: &mut Page) {
+        if page.is_v1() {
+            page.collect_as("s3_ttfb_seconds", "Time to first byte.", &self.ttfb);
+        }
+        let mut ttfb = self.ttfb.collect().remove(0).take_metric();
+        ttfb.sort_by(|a, b| a.get_label()[0].value().cmp(b.get_label()[0].value()));
+        let (mut operations, mut cumulative) = (Vec::new(), Vec::new());
+        for metric in &ttfb {
+            let (operation, histogram) = (metric.get_label()[0].value(), metric.get_histogram());
+            let (api, total) = (
+                page.operation_label(operation),
+                histogram.get_sample_count(),
+            );
+            for bucket in histogram.get_bucket() {
+                let bound = format!("{:.3}", bucket.upper_bound());
+                cumulative.push((api.clone(), bound, bucket.cumulative_count()));
+            }
+            cumulative.push((api.clone(), "+Inf".to_owned(), total));
+            let count = |errors: &IntCounterVec| errors.with_label_values(&[operation]).get();
+            operations.push((
+                api,
+                total,
+                count(&self.client_errors),
+                count(&self.server_errors),
+            ));
+        }
+        let mut rows = page.rows(operations, |(api, ..)| labels(&[("api", api)]));
+        let help = "S3 requests handled.";
+        rows.counter("minio_s3_requests_total", help, |(_, total, ..)| *total);
+        let name = "minio_s3_requests_errors_total";
+        let help = "S3 requests that returned an error.";
+        rows.counter(name, help, |(.., client, server)| client + server);
+        let family = self.client_errors.desc()[0];
+        rows.counter(&family.fq_name, &family.help, |(.., client, _)| *client);
+        let family = self.server_errors.desc()[0];
+        rows.counter(&family.fq_name, &family.help, |(.., server)| *server);
+        let mut rows = page.rows(cumulative, |(api, le, _)| {
+            labels(&[("api", api), ("le", le)])
+        });
+        let family = self.ttfb.desc()[0];
+        rows.counter(&family.fq_name, &family.help, |(.., count)| *count);
+    }
 }
 
 /// Creates a counter with one label, whose series are reported from zero.
@@ -155,4 +233,45 @@ fn labeled_counter(
         counter.get_metric_with_label_values(&[value])?;
     }
     Ok(counter)
+}
+
+#[cfg(test)]
+mod tests {
+    use metrics_page::Endpoint;
+
+    use super::*;
+
+    #[test]
+    fn requests_are_counted_by_operation_and_outcome() {
+        let metrics = Metrics::new();
+        metrics.record_request("PutObject", 200, Duration::from_millis(60));
+        metrics.record_request("PutObject", 404, Duration::from_millis(1));
+        metrics.record_request("PutObject", 503, Duration::from_secs(60));
+        metrics.in_flight.inc();
+        metrics.sent.inc_by(7);
+        let mut page = Page::new(Endpoint::V2(Scope::Node), "a:1");
+        metrics.write_metrics(&mut page);
+        let api = ("api", "putobject");
+        for (name, expected) in [
+            ("minio_s3_requests_total", 3.0),
+            ("minio_s3_requests_errors_total", 2.0),
+            ("minio_s3_requests_4xx_errors_total", 1.0),
+        ] {
+            assert_eq!(page.value(name, &[api]), Some(expected), "{name}");
+        }
+        let ttfb = "minio_s3_requests_ttfb_seconds_distribution";
+        let bound = |le| page.value(ttfb, &[api, ("le", le)]).unwrap();
+        let counts = ["0.050", "0.100", "10.000", "+Inf"].map(bound);
+        assert_eq!(counts, [1.0, 2.0, 2.0, 3.0]);
+        assert_eq!(
+            page.value("minio_s3_requests_inflight_total", &[]),
+            Some(1.0)
+        );
+        assert_eq!(page.value("minio_s3_traffic_sent_bytes", &[]), Some(7.0));
+
+        let mut v1 = Page::new(Endpoint::V1, "a:1");
+        metrics.write_metrics(&mut v1);
+        let count = v1.value("s3_ttfb_seconds_count", &[("api", "PutObject")]);
+        assert_eq!(count, Some(3.0));
+    }
 }

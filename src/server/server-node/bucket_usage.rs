@@ -4,6 +4,7 @@
 mod collector;
 mod drives;
 mod groups;
+mod metrics;
 mod slot_bytes;
 mod stored_parity;
 
@@ -20,7 +21,6 @@ use futures_util::future::BoxFuture;
 use proto::admin::{BucketTotals, BucketUsageRequest, BucketUsageResponse};
 use s3_api::ScannedUsage;
 use serde::{Deserialize, Serialize};
-use server_telemetry::metrics::{BucketMetrics, Usage};
 pub use slot_bytes::{UnknownSlotUsage, bytes_per_position};
 pub use stored_parity::{StoredParity, track_stored_parity};
 use support::tick;
@@ -257,22 +257,6 @@ impl UsageSnapshot {
     /// Returns the bytes in all buckets.
     pub fn total_bytes(&self) -> u64 {
         self.buckets.values().map(|[.., bytes]| *bytes).sum()
-    }
-
-    /// Returns the metrics of the existing buckets, or `None` before the first count.
-    pub fn to_metrics(&self, state: &State, now: Timestamp) -> Option<Usage> {
-        let totals = self.buckets();
-        let buckets = state.buckets.iter().map(|(name, bucket)| BucketMetrics {
-            name: name.clone(),
-            usage: totals.get(&bucket.id()).copied().unwrap_or_default(),
-            distribution: self.distribution(bucket.id().as_u64()),
-            quota: bucket.quota,
-            object_quota: bucket.object_quota,
-        });
-        (self.counted_ms > 0).then(|| Usage {
-            age: Duration::from_millis(now.as_millis().saturating_sub(self.counted_ms)),
-            buckets: buckets.collect(),
-        })
     }
 
     /// Returns the usage of each counted bucket.

@@ -6,7 +6,8 @@ use admin_types::jobs::KindStatus;
 use maintenance::Extent;
 use types::{BucketId, BucketUsage};
 
-use crate::local_node::{LocalNode, all_drives};
+use crate::drive_readings::all_drives;
+use crate::local_node::LocalNode;
 use crate::rebuild::{estimate_all_keys, estimate_leased_keys, estimate_rebuild_keys};
 
 impl LocalNode {

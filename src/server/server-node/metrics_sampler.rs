@@ -6,11 +6,11 @@ use std::time::Duration;
 use admin_types::history::MetricsSample;
 use server_host::clock_ms;
 use server_http::counters::Metrics;
-use server_telemetry::metrics::MetricsReading;
 use tokio::time::timeout;
 use types::Timestamp;
 
 use crate::local_node::LocalNode;
+use crate::metrics_history::MetricsReading;
 use crate::node_admin_client::NodeAdminClient;
 
 const INTERVAL_MS: u64 = MetricsSample::INTERVAL_SECS * 1000;
@@ -26,7 +26,7 @@ pub fn spawn(node: &Arc<LocalNode>, metrics: &Arc<Metrics>) {
             let peers = node.admin_client.as_ref().map(NodeAdminClient::traffic);
             MetricsReading::take(
                 &metrics,
-                &node.drive_metrics(true),
+                &node.read_local_drives(),
                 peers.unwrap_or_default(),
             )
         };

@@ -139,8 +139,8 @@ impl LocalNode {
                 .link_faults()
                 .into_iter()
                 .partition(|(_, fault)| *fault == SLOW);
-            let mut drives = self.drive_metrics(true);
-            drives.retain(|drive| drive.online);
+            let mut drives = self.read_local_drives();
+            drives.retain(|drive| drive.is_online);
             let has_metadata_dir = self.topology.options.metadata_dir.is_some();
             let audit = &self.sources.sinks.audit;
             let webhooks = audit.webhooks().into_iter();
@@ -168,18 +168,23 @@ impl LocalNode {
                 metadata_used_percent: drives
                     .iter()
                     .map(|drive| {
-                        used_percent(drive.metadata_total_bytes, drive.metadata_free_bytes)
+                        used_percent(drive.stats.metadata_total, drive.stats.metadata_free)
                     })
                     .max()
                     .unwrap_or(0),
                 drives_with_own_metadata: drives
                     .iter()
-                    .filter(|drive| has_metadata_dir && drive.metadata_total_bytes == 0)
+                    .filter(|drive| has_metadata_dir && drive.stats.metadata_total == 0)
                     .map(|drive| drive.path.clone())
                     .collect(),
                 drive_latencies: drives
                     .into_iter()
-                    .map(|drive| (drive.path, drive.read_latency.max(drive.write_latency)))
+                    .map(|drive| {
+                        (
+                            drive.path,
+                            drive.stats.read_latency.max(drive.stats.write_latency),
+                        )
+                    })
                     .collect(),
                 key_error: keys.last_error.map(describe_key_error),
                 key_token_expiry_s: keys

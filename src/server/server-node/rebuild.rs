@@ -14,19 +14,29 @@ use node_drives::state_init::{StateInitError, rebuilding_drives};
 use node_drives::topology::Topology;
 use node_drives::unreadable_index::discard_unreadable_blocks;
 use proto::admin::CheckShardFilesRequest;
-use server_telemetry::metrics::ScanProgress;
 use store::Store;
 use tokio::sync::watch;
 use tokio::time::{interval, sleep};
 use types::Slot;
 
-use crate::local_node::all_drives;
+use crate::drive_readings::all_drives;
 use crate::node_admin_client::NodeAdminClient;
 
 /// Interval for checking the drives and logging rebuild progress.
 const CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Interval for retrying the admission or activation of a rebuilding drive.
 const RETRY_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Progress of this node's heal scan, which visits all keys and heals those in its leased slots.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct ScanProgress {
+    /// Keys visited so far.
+    pub(crate) scanned: u64,
+    /// Estimated total number of keys.
+    pub(crate) expected: u64,
+    /// Estimated time to completion at the average rate. `None` before the first key.
+    pub(crate) remaining_secs: Option<u64>,
+}
 
 /// Activates drives once their rebuilds are complete, and logs progress.
 ///

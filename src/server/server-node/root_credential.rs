@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use cluster_state::{Credential, State};
 use futures_util::future::BoxFuture;
+use metrics_page::{Page, Scope};
 
 use crate::local_node::LocalNode;
 
@@ -57,6 +58,14 @@ fn report_change(node: &LocalNode, state: &State, user: &str, source: &str) {
     }
     let audit = &node.sources.sinks.audit;
     audit.record_root_change(user, source, &access_keys);
+}
+
+pub(crate) fn write_metrics(page: &mut Page, node: &LocalNode) {
+    if page.covers(&[Scope::Cluster, Scope::Bucket]) {
+        let reason = mismatch_reason(node, &node.cluster_state.view());
+        let help = "1 if the root credential configured on this node is not in effect.";
+        page.gauge("sarsen_root_credential_mismatch", help, reason.is_some());
+    }
 }
 
 /// Explains why the node's configured credential is not the current one, if that is so.

@@ -1,5 +1,5 @@
-//! Logs, traces, audit records, metrics and health probes. [`delivery`] queues records for
-//! webhooks and files.
+//! Logs, traces, audit records, and the endpoints of metrics and health probes. [`delivery`] queues
+//! records for webhooks and files.
 //!
 //! # Invariants
 //!
@@ -13,7 +13,6 @@ pub mod health;
 pub mod log_buffer;
 pub mod log_writer;
 pub mod logging;
-pub mod metrics;
 pub mod node_context;
 pub mod request_log;
 pub mod router;

@@ -6,6 +6,7 @@ use std::sync::mpsc::channel;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use metrics_page::{Page, Scope};
 use parking_lot::{Condvar, Mutex};
 
 /// Lines are dropped while this many bytes are waiting.
@@ -72,8 +73,16 @@ impl LogWriter {
     }
 
     /// Returns the number of lines that did not fit in the queue.
-    pub fn dropped_lines(&self) -> u64 {
+    fn dropped_lines(&self) -> u64 {
         self.backlog.lock().dropped_lines
+    }
+
+    /// Writes the number of dropped lines.
+    pub fn write_metrics(&self, page: &mut Page) {
+        if page.covers(&[Scope::Cluster, Scope::Node]) {
+            let help = "Log lines dropped because standard error was blocked.";
+            page.counter("sarsen_log_dropped_total", help, self.dropped_lines());
+        }
     }
 }
 

@@ -11,24 +11,28 @@ use http::{Extensions, HeaderMap, HeaderValue, Method, Request, Response, Status
 use http_body::Body;
 use http_body_util::{Either, Full};
 use iam::{IncomingBody, RequestInfo, ScrapeError};
+use metrics_page::{Endpoint, ListFormat, Page};
 use s3_types::ErrorCode;
 use server_config::MetricsAccess;
+use server_host::{host_gauges, process_stats};
 use server_http::counters::Metrics;
 use server_http::listen::{Caller, Service};
 
 use crate::health::{HealthView, Probe, evaluate};
-use crate::metrics::{ListFormat, MetricsSnapshot, Section, render, render_list};
 
 /// The node state that probes and metrics report.
 pub trait MonitoredNode: Send + Sync + 'static {
+    /// Returns this node's address, as `host:port`.
+    fn address(&self) -> &str;
+
     /// Returns the health of this node and the erasure sets.
     fn health(&self) -> HealthView;
 
     /// Returns why this node must not stop, after asking the live nodes.
     fn check_stop(&self) -> impl Future<Output = Option<StopBlocker>> + Send;
 
-    /// Collects the current values for a metrics page.
-    fn metrics_snapshot(&self) -> MetricsSnapshot;
+    /// Lets each component write its metrics.
+    fn write_metrics(&self, page: &mut Page);
 
     /// Checks that a bearer token authorizes reading metrics.
     ///
@@ -47,7 +51,7 @@ pub trait MonitoredNode: Send + Sync + 'static {
 pub fn is_metrics_request(method: &Method, path: &str) -> bool {
     matches!(*method, Method::GET | Method::HEAD)
         && path.starts_with("/minio/")
-        && Section::parse(path).is_some()
+        && Endpoint::parse(path).is_some()
 }
 
 /// Handles probes and metrics, and records request metrics for the inner service.
@@ -100,26 +104,26 @@ impl<N: MonitoredNode, S: Service> Router<N, S> {
         if !matches!(*method, Method::GET | Method::HEAD) {
             return None;
         }
-        let section = Section::parse(path)?;
+        let endpoint = Endpoint::parse(path)?;
         let rejection = match self.check_token(headers, caller) {
             Err(error) if self.metrics_access == MetricsAccess::Token => {
                 return Some(forbidden(error));
             }
             result => result.err(),
         };
-        let snapshot = self.node.metrics_snapshot();
-        let (page, kind) = match (section, list_format(query, headers)) {
-            (Section::V3(Some(_)), Some(format)) => (
-                render_list(section, &self.metrics, &snapshot, format),
-                format.content_type(),
-            ),
-            _ => (
-                render(section, &self.metrics, &snapshot, rejection.is_some()),
-                "text/plain; version=0.0.4; charset=utf-8",
-            ),
-        };
-        let mut response = Response::new(Full::from(page));
-        if section == Section::V3(None) {
+        let is_unknown = endpoint == Endpoint::UnknownGroup;
+        let mut page = Page::new(endpoint, self.node.address());
+        match list_format(query, headers).filter(|_| page.is_v3()) {
+            Some(format) => page.describe_as(format),
+            None => page.hides_users = rejection.is_some(),
+        }
+        process_stats::write_metrics(&mut page);
+        host_gauges::write_metrics(&mut page);
+        self.metrics.write_metrics(&mut page);
+        self.node.write_metrics(&mut page);
+        let (kind, text) = page.finish();
+        let mut response = Response::new(Full::from(text));
+        if is_unknown {
             *response.status_mut() = StatusCode::NOT_FOUND;
         }
         let kind = HeaderValue::from_static(kind);
@@ -265,7 +269,6 @@ mod tests {
     use futures_util::FutureExt;
 
     use super::*;
-    use crate::metrics::HealSnapshot;
 
     struct StubNode;
 
@@ -278,57 +281,11 @@ mod tests {
             HealthView::default()
         }
 
-        fn metrics_snapshot(&self) -> MetricsSnapshot {
-            let drives = Vec::new();
-            let buckets = 0;
-            let heal = HealSnapshot::default();
-            MetricsSnapshot {
-                remote_drives: Vec::new(),
-                import: Default::default(),
-                usable_bytes: (0, 0),
-                nodes: (1, 1),
-                peers: None,
-                parity: (2, 1),
-                server: "a:1".to_owned(),
-                health: self.health(),
-                drives,
-                buckets,
-                state_usage: crate::metrics::StateUsage::default(),
-                usage: None,
-                upload_memory: (0, 0),
-                events: crate::metrics::EventSnapshot::default(),
-
-                lock_denials: 0,
-                governance_bypasses: 0,
-                copies: Default::default(),
-                guardrails: iam::Guardrails::default(),
-                layout: crate::metrics::LayoutSnapshot::default(),
-                keys: kms::KeySourceHealth::default(),
-                is_leader: true,
-                staleness_secs: 0,
-                root_mismatch: false,
-                setup_failed: false,
-                node_ca: cluster_state::CaVersion::default(),
-                secret_generation: 0,
-                state_degraded: false,
-                advisor: Vec::new(),
-                self_check: Default::default(),
-                dropped_log_lines: 0,
-                gossip_rejected: 0,
-                snapshots: cluster_state::SnapshotStats::default(),
-                certificate_expiry_s: None,
-                heal,
-                replication: Vec::new(),
-                jobs: Vec::new(),
-                sites: Default::default(),
-                lifecycle: store::LifecycleStats::default(),
-                queue: Vec::new(),
-                audit: Vec::new(),
-                log_webhooks: Vec::new(),
-                auth_failures: Vec::new(),
-                auth_delayed: 0,
-            }
+        fn address(&self) -> &str {
+            "a:1"
         }
+
+        fn write_metrics(&self, _: &mut Page) {}
 
         fn may_scrape(&self, token: &str, _: &HeaderMap, _: Caller) -> Result<(), ScrapeError> {
             (token == "good").then_some(()).ok_or(ScrapeError::Denied)

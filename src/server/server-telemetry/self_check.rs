@@ -5,6 +5,7 @@
 use std::time::Duration;
 
 use cluster_state::CLOCK_SKEW_MAX;
+use metrics_page::{Page, Scope, labels};
 
 /// A smaller difference from cluster time is not reported.
 const CLOCK_SKEW_WARNING: Duration = Duration::from_secs(30);
@@ -70,6 +71,23 @@ impl SelfCheck {
             ("log", fails_if(self.is_log_blocked, log)),
             ("dns", fails_if(self.has_unresolved_peers, dns)),
         ]
+    }
+
+    /// Writes the result of each check, and the measurements behind two of them.
+    pub fn write_metrics(&self, page: &mut Page) {
+        if !page.covers(&[Scope::Cluster, Scope::Node]) {
+            return;
+        }
+        let mut checks = page.rows(self.results(), |(name, _)| labels(&[("check", name)]));
+        let name = "sarsen_self_check_failed";
+        let help = "1 if this part of the node's self-check fails.";
+        checks.gauge(name, help, |(_, fault)| fault.is_some());
+        let skew_secs = self.clock_skew_ms as f64 / 1000.0;
+        let help = "How far this node's clock is ahead of cluster time.";
+        page.gauge("sarsen_clock_skew_seconds", help, skew_secs);
+        let sync_secs = self.sync_time.as_secs_f64();
+        let help = "Average duration of this node's recent Raft log writes.";
+        page.gauge("sarsen_raft_sync_seconds", help, sync_secs);
     }
 
     fn clock_skew(&self) -> Duration {

@@ -3,6 +3,7 @@
 
 use auth::{CLOCK_SKEW_MAX_MS, Policy, PublicAcls};
 use cluster_state::{Bucket, State};
+use metrics_page::{Page, Scope};
 use s3_types::{ErrorCode, S3Error};
 use types::{BucketName, ObjectLockConfig, Retention, RetentionPeriod, Timestamp};
 
@@ -21,6 +22,19 @@ pub struct Guardrails {
 }
 
 impl Guardrails {
+    /// Writes both settings as gauges.
+    pub fn write_metrics(self, page: &mut Page) {
+        if page.covers(&[Scope::Node]) {
+            let days = self.max_retention.map_or(0, |period| period.days());
+            let name = "sarsen_object_lock_max_retention_seconds";
+            let help = "Longest retention that can be set, or 0 if there is no maximum.";
+            page.gauge(name, help, u64::from(days) * 86_400);
+            let name = "sarsen_public_access_blocked";
+            let help = "1 if public access is blocked for all buckets.";
+            page.gauge(name, help, self.blocks_public_access);
+        }
+    }
+
     /// Checks a retention that is set at `now`.
     ///
     /// # Errors

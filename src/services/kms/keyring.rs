@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crypto::{KeyEncryptionKey, WrappedKey};
+use metrics_page::{Page, Scope};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
@@ -117,6 +118,29 @@ impl Keyring {
             token_expiry: expiries.min(),
             ..self.health.lock().clone()
         }
+    }
+
+    /// Writes the request statistics.
+    pub fn write_metrics(&self, page: &mut Page) {
+        if !page.covers(&[Scope::Cluster]) {
+            return;
+        }
+        let health = self.health();
+        let help = "Whether the default key works.";
+        page.gauge(
+            "minio_cluster_kms_online",
+            help,
+            health.last_error.is_none(),
+        );
+        let expiry_s = health.token_expiry.map_or(0, |expiry| expiry.at_s);
+        let help = "When the Vault token expires despite renewals, or 0.";
+        page.gauge("sarsen_kms_token_expiry_timestamp_seconds", help, expiry_s);
+        let help = "Requests to key sources that succeeded.";
+        page.counter("minio_cluster_kms_request_success", help, health.succeeded);
+        let help = "Requests to key sources that were rejected.";
+        page.counter("minio_cluster_kms_request_error", help, health.rejected);
+        let help = "Requests to key sources that got no response.";
+        page.counter("minio_cluster_kms_request_failure", help, health.failed);
     }
 
     /// Subscribes to the master keys under which this keyring has generated bucket keys.

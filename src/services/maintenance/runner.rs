@@ -11,6 +11,7 @@
 
 mod budget;
 pub(crate) mod checkpoint;
+mod metrics;
 pub(crate) mod move_share;
 mod progress;
 #[cfg(test)]

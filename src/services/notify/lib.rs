@@ -28,6 +28,7 @@ mod decide;
 mod delivery;
 mod event;
 mod listeners;
+mod metrics;
 mod name;
 mod notifier;
 mod record;

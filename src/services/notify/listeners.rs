@@ -166,7 +166,7 @@ impl Listeners {
     }
 
     /// Returns the number of events that listeners have missed because they read too slowly.
-    pub fn missed_events(&self) -> u64 {
+    pub(crate) fn missed_events(&self) -> u64 {
         self.missed.load(Relaxed)
     }
 

@@ -39,6 +39,7 @@ mod failure;
 mod fence;
 mod health;
 mod link;
+mod metrics;
 mod plain;
 mod remote;
 mod replicator;

@@ -225,7 +225,7 @@ impl Replicator {
     }
 
     /// Returns the sites as this node knows them. Only the Raft leader reports on a standby.
-    pub fn local_site_status(&self) -> SiteStatus {
+    pub(crate) fn local_site_status(&self) -> SiteStatus {
         self.describe_sites(self.standby_progress.lock().clone())
     }
 

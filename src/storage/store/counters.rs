@@ -6,6 +6,7 @@ use std::time::Duration;
 use drive::RecordKey;
 use layout::RelocationStats;
 use lifecycle::ActionKind;
+use metrics_page::{Page, Scope, labels};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use types::RecordHeader;
@@ -27,16 +28,16 @@ pub struct HealEvent<'a> {
 pub type HealObserver = Box<dyn Fn(&HealEvent<'_>) + Send + Sync>;
 
 /// What lifecycle rules have done on this process.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub struct LifecycleStats {
+#[derive(Clone, Copy, Default)]
+struct LifecycleStats {
     /// Changes made as a leaseholder, in the order of [`ActionKind::ALL`].
-    pub actions: [u64; ActionKind::ALL.len()],
+    actions: [u64; ActionKind::ALL.len()],
     /// Versions and uploads that scans have evaluated.
-    pub scanned: u64,
+    scanned: u64,
     /// Pages that could not be read, and nominations that failed.
-    pub failures: u64,
+    failures: u64,
     /// Finished scans of one bucket in one set.
-    pub scans: u64,
+    scans: u64,
 }
 
 /// How a copy of an object or part obtained its data.
@@ -52,10 +53,10 @@ pub enum CopyPath {
 
 impl CopyPath {
     /// All paths.
-    pub const ALL: [Self; 3] = [Self::InPlace, Self::OnDrives, Self::Streamed];
+    const ALL: [Self; 3] = [Self::InPlace, Self::OnDrives, Self::Streamed];
 
     /// Returns the value of the metric's label.
-    pub fn as_str(self) -> &'static str {
+    fn as_str(self) -> &'static str {
         match self {
             Self::InPlace => "in_place",
             Self::OnDrives => "on_drives",
@@ -122,11 +123,6 @@ impl Counters {
         self.moved_records.load(Ordering::Relaxed)
     }
 
-    /// The bytes of their shards.
-    pub fn moved_shard_bytes(&self) -> u64 {
-        self.moved_shard_bytes.load(Ordering::Relaxed)
-    }
-
     /// Tombstones that this process has committed.
     pub fn tombstones(&self) -> u64 {
         self.tombstones.load(Ordering::Relaxed)
@@ -165,17 +161,6 @@ impl Counters {
         self.damage_changes.load(Ordering::Relaxed)
     }
 
-    /// Deletions and retention changes that this process rejected because of object lock.
-    pub fn lock_denials(&self) -> u64 {
-        self.lock_denials.load(Ordering::Relaxed)
-    }
-
-    /// Deletions and retention changes that this process allowed only because they bypassed
-    /// GOVERNANCE retention.
-    pub fn governance_bypasses(&self) -> u64 {
-        self.governance_bypasses.load(Ordering::Relaxed)
-    }
-
     pub(crate) fn count_lock_denial(&self) {
         self.lock_denials.fetch_add(1, Ordering::Relaxed);
     }
@@ -184,19 +169,9 @@ impl Counters {
         self.governance_bypasses.fetch_add(1, Ordering::Relaxed);
     }
 
-    /// Objects and parts that this process has copied on one path.
-    pub fn copies(&self, path: CopyPath) -> u64 {
-        self.copies[path as usize].load(Ordering::Relaxed)
-    }
-
     /// Records a finished request that copied an object or part.
     pub fn count_copy(&self, path: CopyPath) {
         self.copies[path as usize].fetch_add(1, Ordering::Relaxed);
-    }
-
-    /// Returns the counters of lifecycle rules.
-    pub fn lifecycle(&self) -> LifecycleStats {
-        *self.lifecycle.lock()
     }
 
     /// Records one page of a lifecycle scan.
@@ -257,5 +232,54 @@ impl Counters {
 
     pub(crate) fn count_unrecoverable(&self) {
         self.unrecoverable.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn write_metrics(&self, page: &mut Page) {
+        let load = |counter: &AtomicU64| counter.load(Ordering::Relaxed);
+        if page.covers(&[Scope::Cluster]) {
+            let help = "Object copies rewritten by heal.";
+            page.counter("minio_heal_objects_heal_total", help, load(&self.repaired));
+            let help = "Shards found missing or damaged by reads.";
+            page.counter("sarsen_bad_shards_total", help, load(&self.bad_shards));
+            let name = "sarsen_versions_reencoded_total";
+            let help =
+                "Writes repeated with more parity because a required drive failed or stalled.";
+            page.counter(name, help, load(&self.reencoded));
+            let help = "Stored versions whose parity was changed in the background.";
+            page.counter("sarsen_parity_changes_total", help, self.parity_changes());
+        }
+        if page.covers(&[Scope::Cluster, Scope::Bucket]) {
+            let help = "Keys that this node has rewritten at another width.";
+            page.counter("sarsen_keys_moved_total", help, load(&self.moved));
+            let name = "sarsen_layout_moved_bytes_total";
+            let help = "Shard bytes that this node has copied to other drives for moves.";
+            page.counter(name, help, load(&self.moved_shard_bytes));
+        }
+        if !page.covers(&[Scope::Node]) {
+            return;
+        }
+        let name = "sarsen_object_lock_denials_total";
+        let help = "Deletions and retention changes rejected because of a retention or legal hold.";
+        page.counter(name, help, load(&self.lock_denials));
+        let name = "sarsen_object_lock_bypasses_total";
+        let help = "Deletions and retention changes that bypassed GOVERNANCE retention.";
+        page.counter(name, help, load(&self.governance_bypasses));
+        let copies = CopyPath::ALL.into_iter().zip(&self.copies);
+        let mut paths = page.rows(copies, |(path, _)| labels(&[("path", path.as_str())]));
+        let help =
+            "Successful CopyObject and UploadPartCopy requests, by how they obtained their data.";
+        paths.counter("sarsen_copies_total", help, |(_, count)| load(count));
+
+        let lifecycle = *self.lifecycle.lock();
+        let actions = ActionKind::ALL.into_iter().zip(lifecycle.actions);
+        let mut actions = page.rows(actions, |(kind, _)| labels(&[("action", kind.as_str())]));
+        let help = "Changes that this node made for lifecycle rules.";
+        actions.counter("sarsen_lifecycle_actions_total", help, |(_, count)| *count);
+        let help = "Versions and uploads that this node checked against lifecycle rules.";
+        page.counter("minio_node_ilm_versions_scanned", help, lifecycle.scanned);
+        let help = "Finished lifecycle scans of one bucket in one erasure set.";
+        page.counter("sarsen_lifecycle_scans_total", help, lifecycle.scans);
+        let help = "Listings and keys for which a lifecycle scan failed. They are retried.";
+        page.counter("sarsen_lifecycle_failures_total", help, lifecycle.failures);
     }
 }

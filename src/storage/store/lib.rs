@@ -83,6 +83,7 @@ mod heal;
 mod idle_cores;
 mod list;
 mod metadata_update;
+mod metrics;
 mod multipart;
 mod namespaces;
 mod object;
@@ -97,7 +98,7 @@ mod store;
 mod transfer;
 
 pub use commit::upload::Upload;
-pub use counters::{CopyPath, Counters, HealEvent, HealObserver, LifecycleStats};
+pub use counters::{CopyPath, Counters, HealEvent, HealObserver};
 pub use drive::InlineFrames;
 pub use encoding::digest::md5_of;
 pub use error::{Cause, Error, WriteError};

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use admin_types::events::{LogTargetStatus, NodeBacklogReport, UndeliveredEvent};
 use futures_util::future::join_all;
+use metrics_page::{Page, Scope, labels};
 use rpc::JoinKey;
 use s3_types::iso8601;
 use serde_json::{Value, json};
@@ -265,13 +266,36 @@ impl Audit {
         self.targets().iter().map(|target| target.stats()).collect()
     }
 
-    /// Returns the delivery counters of each log webhook.
-    pub fn log_stats(&self) -> Vec<OutboxStats> {
-        self.log
-            .active()
-            .iter()
-            .map(|target| target.stats())
-            .collect()
+    /// Writes the delivery counters of each audit target and log webhook.
+    pub fn write_metrics(&self, page: &mut Page) {
+        if !page.covers(&[Scope::Cluster, Scope::Node]) {
+            return;
+        }
+        let mut audit = page.rows(self.stats(), |stats| labels(&[("target_id", &stats.name)]));
+        let help = "Audit records produced.";
+        audit.counter("minio_audit_total_messages", help, |stats| stats.total);
+        let help = "Audit records that were dropped or could not be delivered.";
+        audit.counter("minio_audit_failed_messages", help, |stats| stats.lost);
+        let name = "minio_audit_target_queue_length";
+        let help = "Audit records waiting for delivery.";
+        audit.gauge(name, help, |stats| stats.queued);
+        let name = "sarsen_audit_target_dead_letters";
+        let help = "Audit records that the target has refused, and that are kept for a retry.";
+        audit.gauge(name, help, |stats| stats.dead_letters);
+
+        let webhooks = Vec::from_iter(self.log.active().iter().map(|target| target.stats()));
+        let mut log = page.rows(webhooks, |stats| labels(&[("name", &stats.name)]));
+        let name = "minio_cluster_webhook_total_messages";
+        log.counter(name, "Log lines produced.", |stats| stats.total);
+        let name = "minio_cluster_webhook_failed_messages";
+        let help = "Log lines that were dropped or could not be delivered.";
+        log.counter(name, help, |stats| stats.lost);
+        let name = "minio_cluster_webhook_queue_length";
+        let help = "Log lines waiting for delivery.";
+        log.gauge(name, help, |stats| stats.queued);
+        let name = "minio_cluster_webhook_dead_letters";
+        let help = "Log lines that the webhook has refused, and that are kept for a retry.";
+        log.gauge(name, help, |stats| stats.dead_letters);
     }
 }
 

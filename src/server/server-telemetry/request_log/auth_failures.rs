@@ -14,6 +14,7 @@ use admission::Connection;
 use auth::{RequestView, SignatureClaim};
 use http::{Method, Request};
 use iam::{ExternalLogin, RequestInfo};
+use metrics_page::{Page, Scope, labels};
 use parking_lot::Mutex;
 use rpc::JoinError;
 use s3_types::ErrorCode;
@@ -138,13 +139,25 @@ impl AuthFailures {
     }
 
     /// Returns the number of failures by error code.
-    pub fn by_reason(&self) -> Vec<(&'static str, u64)> {
+    fn by_reason(&self) -> Vec<(&'static str, u64)> {
         self.counts.lock().by_reason.clone().into_iter().collect()
     }
 
-    /// Returns how many attempts were delayed.
-    pub fn delayed_attempts(&self) -> u64 {
-        self.counts.lock().delayed
+    /// Writes the numbers of failures and of delayed attempts.
+    pub fn write_metrics(&self, page: &mut Page) {
+        if !page.covers(&[Scope::Cluster, Scope::Node]) {
+            return;
+        }
+        let delayed = self.counts.lock().delayed;
+        let help = "Authentication attempts delayed after failures from the same address.";
+        page.counter("sarsen_auth_delayed_total", help, delayed);
+        let failures = self.by_reason();
+        let all: u64 = failures.iter().map(|(_, count)| count).sum();
+        let help = "Authentication failures.";
+        page.counter("minio_s3_requests_rejected_auth_total", help, all);
+        let mut reasons = page.rows(failures, |(reason, _)| labels(&[("reason", reason)]));
+        let help = "Authentication failures by reason.";
+        reasons.counter("sarsen_auth_failures_total", help, |(_, count)| *count);
     }
 }
 

@@ -2,19 +2,16 @@
 
 use std::thread::available_parallelism;
 
+use metrics_page::{Page, Scope};
 use procfs::{Current, CurrentSI, KernelStats, LoadAverage, Meminfo};
-use prometheus::proto::MetricType::GAUGE;
 
-use crate::metrics::page::{Page, sample};
-
-pub(super) fn write(page: &mut Page) {
+/// Writes the load, CPU time and memory of the host.
+pub fn write_metrics(page: &mut Page) {
+    if !page.covers(&[Scope::Resource]) {
+        return;
+    }
     let mut gauge = |suffix: &str, help: &str, value: f64| {
-        page.family(
-            &format!("minio_node_{suffix}"),
-            GAUGE,
-            help,
-            [sample(&[], value)],
-        );
+        page.gauge(&format!("minio_node_{suffix}"), help, value);
     };
     let percent = |part: u64, all: u64| 100.0 * part as f64 / all.max(1) as f64;
     if let Ok(load) = LoadAverage::current() {

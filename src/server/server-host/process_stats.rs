@@ -3,29 +3,38 @@
 use std::fs;
 use std::path::Path;
 
+use metrics_page::{Page, Scope, labels};
 use procfs::process::{Io, LimitValue, Limits, Stat};
 use procfs::{FromRead, ticks_per_second};
-use server_host::parse_proc_size;
+
+use crate::parse_proc_size;
 
 /// The resource usage of a process. Unavailable values are zero.
 #[derive(Debug, Clone, Default, PartialEq)]
-pub(crate) struct ProcessStats {
-    pub(crate) cpu_seconds: f64,
-    pub(crate) resident_bytes: u64,
-    pub(crate) virtual_bytes: u64,
-    pub(crate) files_open: u64,
-    pub(crate) files_max: u64,
-    pub(crate) read_bytes: u64,
-    pub(crate) written_bytes: u64,
-    pub(crate) storage_read_bytes: u64,
-    pub(crate) storage_written_bytes: u64,
-    pub(crate) read_calls: u64,
-    pub(crate) write_calls: u64,
+pub struct ProcessStats {
+    /// CPU time in user and kernel mode.
+    pub cpu_seconds: f64,
+    /// Resident memory.
+    pub resident_bytes: u64,
+    virtual_bytes: u64,
+    files_open: u64,
+    files_max: u64,
+    read_bytes: u64,
+    written_bytes: u64,
+    storage_read_bytes: u64,
+    storage_written_bytes: u64,
+    read_calls: u64,
+    write_calls: u64,
 }
 
 impl ProcessStats {
+    /// Reads the statistics of this process.
+    pub fn current() -> Self {
+        Self::read(Path::new("/proc/self"))
+    }
+
     /// Reads a directory such as `/proc/self`.
-    pub(crate) fn read(directory: &Path) -> Self {
+    fn read(directory: &Path) -> Self {
         let mut stats = Self::default();
         if let Ok(stat) = Stat::from_file(directory.join("stat")) {
             stats.cpu_seconds = (stat.utime + stat.stime) as f64 / ticks_per_second() as f64;
@@ -53,9 +62,55 @@ impl ProcessStats {
     }
 }
 
+/// Writes the version and the resource usage of this process.
+pub fn write_metrics(page: &mut Page) {
+    if page.covers(&[Scope::Cluster, Scope::Node, Scope::Bucket]) {
+        let mut info = page.rows([release::VERSION], |text| labels(&[("version", text)]));
+        let help = "Version of the server.";
+        info.gauge("minio_software_version_info", help, |_| true);
+    }
+    if !page.covers(&[Scope::Cluster, Scope::Node]) {
+        return;
+    }
+    let stats = ProcessStats::current();
+    let name = "minio_node_process_cpu_total_seconds";
+    page.counter(name, "CPU time used.", stats.cpu_seconds);
+    let name = "minio_node_process_resident_memory_bytes";
+    page.gauge(name, "Resident memory.", stats.resident_bytes);
+    let name = "minio_node_process_virtual_memory_bytes";
+    page.gauge(name, "Virtual memory.", stats.virtual_bytes);
+    let name = "minio_node_file_descriptor_open_total";
+    page.gauge(name, "Open files.", stats.files_open);
+    let name = "minio_node_file_descriptor_limit_total";
+    page.gauge(name, "Open files allowed.", stats.files_max);
+    let help = "Bytes read by the process.";
+    page.counter("minio_node_io_rchar_bytes", help, stats.read_bytes);
+    let help = "Bytes written by the process.";
+    page.counter("minio_node_io_wchar_bytes", help, stats.written_bytes);
+    let help = "Bytes that the process read from storage.";
+    page.counter("minio_node_io_read_bytes", help, stats.storage_read_bytes);
+    let name = "minio_node_io_write_bytes";
+    let help = "Bytes that the process wrote to storage.";
+    page.counter(name, help, stats.storage_written_bytes);
+    let name = "minio_node_syscall_read_total";
+    page.counter(name, "Read calls.", stats.read_calls);
+    let name = "minio_node_syscall_write_total";
+    page.counter(name, "Write calls.", stats.write_calls);
+}
+
 #[cfg(test)]
 mod tests {
+    use metrics_page::Endpoint;
+
     use super::*;
+
+    #[test]
+    fn node_page_reports_resident_memory() {
+        let mut page = Page::new(Endpoint::V2(Scope::Node), "a:1");
+        write_metrics(&mut page);
+        let resident = page.value("minio_node_process_resident_memory_bytes", &[]);
+        assert!(resident > Some(0.0));
+    }
 
     #[test]
     fn parses_stat_with_parentheses_in_command_name() {

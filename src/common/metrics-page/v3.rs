@@ -2,7 +2,7 @@
 
 use prometheus::proto::LabelPair;
 
-use crate::metrics::page::label;
+use crate::sample::label;
 
 /// The group of metrics that have no version 3 equivalent. They keep their names.
 const OTHER_GROUP: &str = "/sarsen";
@@ -144,29 +144,29 @@ const GROUPS: &[(&str, &[Rename])] = &[
 ];
 
 /// The metrics that a path below `/minio/metrics/v3` selects.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Selection<'a> {
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Selection {
     /// A group, or a parent of groups.
-    pub(super) path: &'static str,
+    pub(crate) path: &'static str,
     /// The only bucket to report.
-    pub(super) bucket: Option<&'a str>,
+    pub(crate) bucket: Option<String>,
 }
 
-impl<'a> Selection<'a> {
+impl Selection {
     /// Returns `None` if `path` names no group.
-    pub(super) fn parse(path: &'a str) -> Option<Self> {
+    pub(crate) fn parse(path: &str) -> Option<Self> {
         let path = path.trim_end_matches('/');
         if let Some(path) = find_path(path) {
             return Some(Self { path, bucket: None });
         }
         let (parent, bucket) = path.rsplit_once('/')?;
         let path = find_path(parent).filter(|path| is_below(path, BUCKET_GROUPS))?;
-        let bucket = Some(bucket);
+        let bucket = Some(bucket.to_owned());
         Some(Self { path, bucket })
     }
 
     /// Returns whether the selection is of per-bucket groups.
-    pub(super) fn is_per_bucket(self) -> bool {
+    pub(crate) fn is_per_bucket(&self) -> bool {
         is_below(self.path, BUCKET_GROUPS)
     }
 }
@@ -180,7 +180,7 @@ fn find_path(path: &str) -> Option<&'static str> {
 /// Returns the version 3 name of a metric, or `None` if it is not served at `path`.
 ///
 /// A metric that only version 3 has can be given under its own name.
-pub(super) fn rename(v2_name: &str, path: &str) -> Option<String> {
+pub(crate) fn rename(v2_name: &str, path: &str) -> Option<String> {
     let apply = |(from, to): &Rename| {
         let rest = v2_name.strip_prefix("minio_")?.strip_prefix(from)?;
         (rest.is_empty() || from.ends_with('_')).then(|| format!("{to}{rest}"))
@@ -202,7 +202,7 @@ fn name_prefix(group: &str) -> String {
 }
 
 /// Converts the labels of the metric with this version 3 name.
-pub(super) fn relabel(name: &str, labels: &mut Vec<LabelPair>) {
+pub(crate) fn relabel(name: &str, labels: &mut Vec<LabelPair>) {
     let is_request = name.starts_with("minio_api_") || name.starts_with("minio_bucket_api_");
     let is_set = name.starts_with("minio_cluster_erasure_set_");
     for label in labels.iter_mut() {

@@ -3,7 +3,7 @@
 use prometheus::proto::LabelPair;
 
 /// The time-to-first-byte histogram, which the other versions serve as a counter.
-pub(super) const TTFB: &str = "s3_ttfb_seconds";
+const TTFB: &str = "s3_ttfb_seconds";
 
 /// A version 2 name without `minio_`, and its version 1 name.
 const RENAMES: &[(&str, &str)] = &[
@@ -64,7 +64,7 @@ const RENAMES: &[(&str, &str)] = &[
 ];
 
 /// Returns the version 1 name of a metric, or `None` if version 1 does not have it.
-pub(super) fn rename(v2_name: &str) -> Option<&'static str> {
+pub(crate) fn rename(v2_name: &str) -> Option<&'static str> {
     if v2_name == TTFB {
         return Some(TTFB);
     }
@@ -76,7 +76,7 @@ pub(super) fn rename(v2_name: &str) -> Option<&'static str> {
 }
 
 /// Converts the labels of a metric.
-pub(super) fn relabel(labels: &mut [LabelPair]) {
+pub(crate) fn relabel(labels: &mut [LabelPair]) {
     for label in labels.iter_mut().filter(|label| label.name() == "drive") {
         label.set_name("disk".to_owned());
     }

@@ -2,7 +2,6 @@
 
 use std::array;
 use std::collections::{BTreeMap, VecDeque};
-use std::path::Path;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
@@ -10,10 +9,10 @@ use admin_types::history::MetricsSample;
 use parking_lot::Mutex;
 use prometheus::IntCounterVec;
 use prometheus::core::Collector;
+use server_host::process_stats::ProcessStats;
 use server_http::counters::Metrics;
 
-use crate::metrics::DriveSnapshot;
-use crate::metrics::process::ProcessStats;
+use crate::drive_readings::DriveReading;
 
 /// Values in the order of [`MetricsSample::NAMES`].
 type Values = [f64; MetricsSample::NAMES.len()];
@@ -24,7 +23,7 @@ const COUNTERS: usize = 10;
 const SAMPLES_MAX: usize = (MetricsSample::RETENTION_SECS / MetricsSample::INTERVAL_SECS) as usize;
 
 /// The values of the counters and gauges at one moment.
-pub struct MetricsReading {
+pub(crate) struct MetricsReading {
     taken_at: Instant,
     values: Values,
 }
@@ -32,7 +31,7 @@ pub struct MetricsReading {
 impl MetricsReading {
     /// Reads the request counters, the process statistics and the local `drives`. `peers` is the
     /// traffic with other nodes.
-    pub fn take(metrics: &Metrics, drives: &[DriveSnapshot], peers: rpc::Traffic) -> Self {
+    pub(crate) fn take(metrics: &Metrics, drives: &[DriveReading], peers: rpc::Traffic) -> Self {
         let mut requests = 0;
         let mut ttfb_secs = 0.0;
         for metric in metrics
@@ -49,8 +48,8 @@ impl MetricsReading {
             let all = families.iter().flat_map(|family| family.get_metric());
             all.fold(0.0, |sum, metric| sum + metric.get_counter().get_value())
         };
-        let sum = |value: fn(&DriveSnapshot) -> u64| drives.iter().map(value).sum::<u64>() as f64;
-        let process = ProcessStats::read(Path::new("/proc/self"));
+        let sum = |value: fn(&DriveReading) -> u64| drives.iter().map(value).sum::<u64>() as f64;
+        let process = ProcessStats::current();
         Self {
             taken_at: Instant::now(),
             values: [
@@ -65,13 +64,13 @@ impl MetricsReading {
                 peers.sent_bytes as f64,
                 metrics.not_implemented.load(Ordering::Relaxed) as f64,
                 process.resident_bytes as f64,
-                sum(|drive| drive.total_bytes.saturating_sub(drive.free_bytes)),
+                sum(DriveReading::used_bytes),
                 sum(|drive| drive.total_bytes),
-                sum(|drive| drive.online.into()),
-                sum(|drive| drive.read_latency.as_micros() as u64) / 1000.0,
-                sum(|drive| (!drive.read_latency.is_zero()).into()),
-                sum(|drive| drive.write_latency.as_micros() as u64) / 1000.0,
-                sum(|drive| (!drive.write_latency.is_zero()).into()),
+                sum(|drive| drive.is_online.into()),
+                sum(|drive| drive.stats.read_latency.as_micros() as u64) / 1000.0,
+                sum(|drive| (!drive.stats.read_latency.is_zero()).into()),
+                sum(|drive| drive.stats.write_latency.as_micros() as u64) / 1000.0,
+                sum(|drive| (!drive.stats.write_latency.is_zero()).into()),
                 metrics.in_flight.get() as f64,
                 metrics.admission.waiting_requests() as f64,
             ],
@@ -85,7 +84,7 @@ pub struct SampleBuffer(Mutex<VecDeque<(u64, Values)>>);
 
 impl SampleBuffer {
     /// Stores the rates between two readings, and the gauges of the later one.
-    pub fn record(&self, time_secs: u64, earlier: &MetricsReading, later: &MetricsReading) {
+    pub(crate) fn record(&self, time_secs: u64, earlier: &MetricsReading, later: &MetricsReading) {
         // The first interval after startup is shorter. The node served nothing in the rest of it.
         let elapsed = (later.taken_at - earlier.taken_at).as_secs_f64();
         let elapsed = elapsed.max(MetricsSample::INTERVAL_SECS as f64);
