@@ -41,6 +41,14 @@ pub fn open_cluster_state(
     config: ClusterStateConfig,
 ) -> BoxFuture<'_, Result<Arc<ClusterState>, StateInitError>> {
     Box::pin(async move {
+        // Opening would wait for the drive to discard the damage, which a single drive never does.
+        if let [drive] = &topology.drives()[..]
+            && topology.is_single_node()
+            && !can_read_records(drive.as_ref()).await
+            && let Err(drive::Error::Corrupt(_)) = drive.meta_scan(bytes::Bytes::new()).await
+        {
+            return Err(StateInitError::StateDamaged);
+        }
         topology.load_state_drives().await;
         let mut opened = match drives_needed(topology) {
             0 => ClusterState::open(config.clone()).await,

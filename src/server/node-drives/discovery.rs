@@ -10,10 +10,9 @@ pub(crate) mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 use cluster_state::{ClusterSecret, SecretHistory};
-use drive::{Drive, DriveFormat, Limits, MetadataDir};
+use drive::{DriveFormat, Limits, MetadataDir};
 use placement::ConfiguredParity;
 use server_config::{Endpoint, KmsConfig, NodeAddress};
 use server_host::fs_check::FsPolicy;
@@ -27,30 +26,12 @@ use crate::discovery::inspect::{
     most_common_deployment, reject_unusable, reset_interrupted_formats,
 };
 use crate::error::{DiscoveryError, SecretError};
-use crate::offline_drive::OfflineDrive;
 use crate::registry::{Arguments, Registry};
 use crate::resolved_config::ResolvedConfig;
-use crate::topology::{SecretCheck, SecretSources, Topology};
+use crate::topology::{SecretCheck, SecretSources};
 
 pub(crate) use inspect::{EMPTY_DIR, MOUNT_MISSING};
 pub use metadata_dir::{SourceShortage, remove_obsolete_metadata};
-
-/// Discovers, formats and opens the drives of a single-node deployment. `limits` overrides each
-/// drive's share of the process limits.
-///
-/// # Errors
-///
-/// Fails if discovery or [`DriveDiscovery::format_and_open`] does.
-pub fn open_single_node(
-    config: &ResolvedConfig,
-    limits: Option<Limits>,
-) -> Result<Topology, DiscoveryError> {
-    let no_remote =
-        |_, identity| Arc::new(OfflineDrive::new(identity, "not a node")) as Arc<dyn Drive>;
-    let mut discovery = config.discover()?;
-    discovery.limits = limits.unwrap_or(discovery.limits);
-    discovery.format_and_open(None, no_remote)
-}
 
 /// The result of inspecting this node's drive directories.
 pub struct DriveDiscovery {
@@ -72,7 +53,8 @@ pub struct DriveDiscovery {
     pub keys: Option<KmsConfig>,
     record: DeploymentRecord,
     dirs: Vec<DriveDir>,
-    limits: Limits,
+    /// Each drive's share of the process limits.
+    pub(crate) limits: Limits,
     metadata_dir: Option<MetadataDir>,
     /// The drives whose index the metadata directory lacks. Opening them starts their rebuild.
     lost_metadata: BTreeSet<u16>,

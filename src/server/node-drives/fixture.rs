@@ -33,10 +33,9 @@ use types::{
 };
 
 use crate::activation::{activate, readmit, rebuild_target};
-use crate::discovery::open_single_node;
 use crate::drive_handle;
 use crate::resolved_config::ResolvedConfig;
-use crate::state_init::{rebuilding_drives, register_drives};
+use crate::state_init::{admit, check_rows, drive_entry, initial_layout, rebuilding_drives};
 use crate::store_setup::open_store;
 use crate::topology::Topology;
 
@@ -109,6 +108,23 @@ fn list_request(bucket: BucketId, prefix: &str) -> ListRequest {
     }
 }
 
+/// Records a new deployment, or admits the drives that need a rebuild.
+async fn register_drives(cluster_state: &ClusterState, topology: &Topology) {
+    if cluster_state.view().deployment.is_empty() {
+        let drives = topology.open_drives();
+        let bootstrap = Command::Bootstrap {
+            deployment: topology.deployment.to_string(),
+            drives: Vec::from_iter(drives.iter().map(|drive| drive_entry(&drive.identity()))),
+            layout: Box::new(initial_layout(topology, &[])),
+        };
+        let leveled = cluster_state.set_initial_format_level(&Default::default());
+        leveled.await.unwrap();
+        cluster_state.propose(bootstrap).await.unwrap();
+    }
+    check_rows(&cluster_state.view(), topology).unwrap();
+    admit(cluster_state, topology).await.unwrap();
+}
+
 /// Names and sizes of the inline and file-backed objects. There is also a multipart object.
 const OBJECTS: [(&str, usize); 4] = [
     ("empty", 0),
@@ -134,10 +150,9 @@ impl TestNode {
         let command = ["sarsen", "server"].map(OsString::from);
         let config = load(command.into_iter().chain(drives), &DevEnvironment).unwrap();
         let topology = tokio::task::spawn_blocking(move || {
-            open_single_node(
-                &ResolvedConfig::load(&config, NodeId::new(1))?,
-                Some(limits),
-            )
+            let mut discovery = ResolvedConfig::load(&config, NodeId::new(1))?.discover()?;
+            discovery.limits = limits;
+            discovery.format_and_open(None, |_, _| unreachable!("all drives are local"))
         })
         .await;
         let topology = topology.unwrap().unwrap();
@@ -147,7 +162,7 @@ impl TestNode {
             .wait_ready(Duration::from_secs(10))
             .await
             .unwrap();
-        register_drives(&cluster_state, &topology).await.unwrap();
+        register_drives(&cluster_state, &topology).await;
         let grant = Command::GrantAllSlots {
             node: 1,
             incarnation: 1,

@@ -14,7 +14,6 @@ use server_config::Config;
 use crate::drive_handle::DriveHandle;
 use crate::error::DiscoveryError;
 use crate::initial_layout::spread_rows;
-use crate::status::drive_report;
 use crate::topology::{Topology, accept_stale_drive};
 
 /// An error in opening the cluster state or matching it to the drives.
@@ -74,48 +73,6 @@ pub fn most_drives_rebuilding(topology: &Topology) -> bool {
         .filter(|drive| drive.status() == Status::Rebuilding)
         .count()
         > drives.len()
-}
-
-/// Initializes a new deployment, or admits drives that need a rebuild.
-pub fn register_drives<'a>(
-    cluster_state: &'a ClusterState,
-    topology: &'a Topology,
-) -> BoxFuture<'a, Result<(), StateInitError>> {
-    Box::pin(async move {
-        let state = cluster_state.view();
-        if state.deployment.is_empty() {
-            // Only a running deployment revises its registry. These drives are spares, without its state.
-            if topology.registry().revision > 0 {
-                return Err(cluster_state::Error::TooFewDrives.into());
-            }
-            let drives = topology.open_drives();
-            let reports: Vec<_> = topology
-                .local_handles()
-                .map(|handle| drive_report(handle))
-                .collect();
-            cluster_state
-                .set_initial_format_level(&Default::default())
-                .await?;
-            cluster_state
-                .propose(Command::Bootstrap {
-                    deployment: topology.deployment.to_string(),
-                    drives: drives
-                        .iter()
-                        .map(|drive| drive_entry(&drive.identity()))
-                        .collect(),
-                    layout: Box::new(initial_layout(topology, &reports)),
-                })
-                .await?;
-            // These remain from an interrupted first start. No data exists, so they need no rebuild.
-            for drive in rebuilding_drives(topology) {
-                drive.set_rebuild_state(RebuildState::InSync).await?;
-            }
-            return Ok(());
-        }
-        check_rows(&state, topology)?;
-        admit(cluster_state, topology).await?;
-        Ok(())
-    })
 }
 
 /// Checks the drives against the layout.

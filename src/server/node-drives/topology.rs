@@ -25,12 +25,13 @@ use drive::{Drive, LocalDrive, Options, RebuildState, Status};
 use futures_util::future::BoxFuture;
 use parking_lot::Mutex;
 use placement::ConfiguredParity;
+use secret_adoption::PendingSecret;
 use server_host::fs_check::FsPolicy;
 use tokio::task::JoinSet;
 use types::{DeploymentId, NodeId};
 
 use crate::drive_handle::DriveHandle;
-use crate::registry::Arguments;
+use crate::registry::{Arguments, NO_NODE};
 use crate::tracer::DriveTraces;
 
 pub use bootstrap_files::{
@@ -45,7 +46,6 @@ pub use rollback::{accept_stale_drive, demote_rolled_back, reopen_rolled_back, s
 pub(crate) use rollback::{has_lost_run, start_run};
 pub use secret::{SecretLocation, SecretSources, find_local_secret, read_node_shares};
 pub use secret_adoption::AdoptionStep;
-use secret_adoption::PendingSecret;
 pub use secret_copies::{NodeShare, recover};
 pub use secret_store::{SecretStore, Stored, maintain_secret_copies, update_secret_copies};
 
@@ -116,9 +116,11 @@ impl Topology {
         self.handles().map(|handle| handle.node()).collect()
     }
 
-    /// Returns whether this node owns all drives.
+    /// Returns whether this node had no peers when it started. It restarts when it gains its first
+    /// or loses its last.
     pub fn is_single_node(&self) -> bool {
-        self.handles().all(|handle| handle.node() == self.node_id)
+        let mut owners = self.hardware.drives.iter().map(|handle| handle.node());
+        owners.all(|owner| owner == self.node_id || owner == NO_NODE)
     }
 
     /// Returns the local handles as trait objects, for crates that store node-local data.

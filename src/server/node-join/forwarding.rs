@@ -11,16 +11,33 @@ use store::{ForwardError, ForwardFuture, ForwardTransport};
 use tokio::sync::watch;
 use types::{NodeId, Slot};
 
+use crate::handle::ClusterHandle;
 use crate::relay::Relay;
 
 /// Looks up leaseholders in the cluster state and sends them forwarded requests.
 pub(crate) struct LeaseRouter {
-    pub(crate) node_id: NodeId,
-    pub(crate) cluster_state: Arc<ClusterState>,
-    pub(crate) members: Arc<Membership>,
-    pub(crate) relay: Arc<Relay>,
+    node_id: NodeId,
+    cluster_state: Arc<ClusterState>,
+    members: Arc<Membership>,
+    relay: Arc<Relay>,
     /// The last Raft index that has been applied to the store.
-    pub(crate) applied: watch::Receiver<u64>,
+    applied: watch::Receiver<u64>,
+}
+
+impl LeaseRouter {
+    /// Creates the router, and starts relaying the requests of peers.
+    pub(crate) fn new(handle: &ClusterHandle, applied: watch::Receiver<u64>) -> Self {
+        let members = &handle.publisher.members;
+        let relay = Relay::new(Arc::clone(&handle.peers), Arc::clone(members));
+        handle.host.register_service(Arc::<Relay>::clone(&relay));
+        Self {
+            node_id: handle.process.0,
+            cluster_state: Arc::clone(&handle.publisher.cluster_state),
+            members: Arc::clone(members),
+            relay,
+            applied,
+        }
+    }
 }
 
 fn map_call_error(

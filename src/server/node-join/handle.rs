@@ -177,7 +177,7 @@ impl StatusPublisher {
     }
 }
 
-/// Owns the RPC endpoints and background tasks of a running cluster node.
+/// Owns the RPC endpoints and background tasks of a running node.
 pub struct ClusterHandle {
     /// Publishes this node's status.
     pub publisher: Arc<StatusPublisher>,

@@ -1,19 +1,19 @@
 //! Registers the drives of a new deployment.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
-use cluster_state::{ClusterState, Command, CommandError, PositionedDrive, ProposeError};
+use cluster_state::{Command, CommandError, PositionedDrive, ProposeError};
 use drive::RebuildState;
-use futures_util::TryFutureExt;
 use layout::Layout;
-use membership::{Membership, NodeDriveStatus};
+use membership::NodeDriveStatus;
 use node_drives::state_init::{StateInitError, initial_layout, rebuilding_drives};
-use node_drives::status::counts_toward_quorum;
+use node_drives::status::{counts_toward_quorum, drive_report};
 use node_drives::topology::Topology;
 use tokio::time::{Instant, sleep};
 use types::NodeId;
 
+use crate::handle::StatusPublisher;
 use crate::waiting::{WaitLogTimer, format_addresses};
 
 /// How long a new deployment waits for all of its drives. Late ones are admitted afterwards.
@@ -24,19 +24,30 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 ///
 /// No data exists yet, so all present drives count toward quorum without a rebuild.
 pub(crate) async fn initialize_deployment(
-    cluster_state: &ClusterState,
-    members: &Membership,
-    topology: &Topology,
-    nodes: &BTreeMap<NodeId, String>,
-    publish: impl Fn(),
+    publisher: &StatusPublisher,
 ) -> Result<(), StateInitError> {
+    let StatusPublisher {
+        topology,
+        cluster_state,
+        members,
+        ..
+    } = publisher;
     if !cluster_state.view().deployment.is_empty() {
         return Ok(());
+    }
+    // Only a running deployment revises its registry. These drives are spares, without its state.
+    if topology.is_single_node() && topology.registry().revision > 0 {
+        return Err(cluster_state::Error::TooFewDrives.into());
     }
     for drive in rebuilding_drives(topology) {
         drive.set_rebuild_state(RebuildState::InSync).await?;
     }
-    publish();
+    if topology.is_single_node() {
+        let reports = Vec::from_iter(topology.local_handles().map(|handle| drive_report(handle)));
+        let layout = initial_layout(topology, &reports);
+        return Ok(propose(publisher, quorum_drives(reports.iter()), layout).await?);
+    }
+    publisher.publish();
     let started = Instant::now();
     let mut log_timer = WaitLogTimer::new();
     let mut insufficient = Vec::new();
@@ -49,25 +60,20 @@ pub(crate) async fn initialize_deployment(
         let is_due =
             drives.len() == topology.handles().count() || started.elapsed() > LATE_DRIVE_TIMEOUT;
         if cluster_state.is_leader() && is_due && drives != insufficient {
-            let layout = Box::new(initial_layout(topology, &reports));
+            let layout = initial_layout(topology, &reports);
             if !has_majority_in_every_row(&layout, &drives) {
                 insufficient = drives;
                 continue;
             }
-            let command = Command::Bootstrap {
-                deployment: topology.deployment.to_string(),
-                drives: drives.clone(),
-                layout,
-            };
-            let leveled = cluster_state.set_initial_format_level(&members.format_levels());
-            match leveled.and_then(|_| cluster_state.propose(command)).await {
-                Ok(_) | Err(ProposeError::Rejected(CommandError::AlreadyBootstrapped)) => {}
+            match propose(publisher, drives.clone(), layout).await {
+                Ok(()) | Err(ProposeError::Rejected(CommandError::AlreadyBootstrapped)) => {}
                 Err(error) => {
                     tracing::warn!(%error, "failed to initialize the deployment; will retry")
                 }
             }
         }
         if log_timer.is_due() {
+            let nodes = &publisher.node_config.nodes;
             let waiting_for =
                 format_addresses(nodes, |node| has_missing_drives(topology, &drives, *node));
             tracing::info!(waiting_for, "waiting for the drives of more nodes");
@@ -75,6 +81,24 @@ pub(crate) async fn initialize_deployment(
         sleep(POLL_INTERVAL).await;
     }
     Ok(())
+}
+
+/// Commits the format level, drives and layout of a new deployment.
+async fn propose(
+    publisher: &StatusPublisher,
+    drives: Vec<PositionedDrive>,
+    layout: Layout,
+) -> Result<(), ProposeError> {
+    let cluster_state = &publisher.cluster_state;
+    cluster_state
+        .set_initial_format_level(&publisher.members.format_levels())
+        .await?;
+    let command = Command::Bootstrap {
+        deployment: publisher.topology.deployment.to_string(),
+        drives,
+        layout: Box::new(layout),
+    };
+    cluster_state.propose(command).await.map(drop)
 }
 
 /// Returns whether any drive of `node` is missing from `drives`.

@@ -7,6 +7,8 @@
 //!
 //! # Invariants
 //!
+//! - A single node is a cluster of one. It has the same components, but starts none of the tasks
+//!   that serve peers, and accepts no peer. It restarts when it gains one.
 //! - An empty node never bootstraps a cluster while it can reach an existing member.
 //! - Only an authenticated node receives the cluster secret.
 //! - Nodes and drives keep their numbers when the drive arguments change.
@@ -24,17 +26,19 @@ mod join_log;
 mod lease_allocator;
 mod local_drives;
 mod messages;
+mod network;
 mod node_ca;
+mod opening;
 mod own_address;
 mod peer_acceptor;
 pub mod recovery;
+mod registration;
 mod registry_sync;
 mod relay;
 mod root_key;
 mod secret_update;
 mod services;
 mod share_exchange;
-mod single_node;
 mod startup;
 mod waiting;
 
@@ -42,10 +46,11 @@ pub use error::ClusterError;
 pub use handle::{ClusterHandle, ServingStatus};
 pub use join_log::{JoinCaller, JoinMonitor};
 pub use node_ca::CaManager;
+pub use opening::check_drives;
 pub use own_address::is_local;
 pub use peer_acceptor::PeerAcceptor;
 pub use registry_sync::commit_registry;
 pub use root_key::RootKey;
 pub use secret_update::SecretUpdate;
-pub use startup::{JoinContext, JoinedNode, StoreOpener, check_drives, join_deployment};
+pub use startup::{JoinedNode, join_deployment};
 pub use waiting::poll_briefly;

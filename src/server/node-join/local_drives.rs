@@ -72,8 +72,7 @@ pub(crate) struct DriveSync {
     topology: Arc<Topology>,
     cluster_state: Arc<ClusterState>,
     store: Arc<Store>,
-    /// `None` in a single-node deployment.
-    host: Option<Arc<RpcServer>>,
+    host: Arc<RpcServer>,
     attached: BTreeSet<u16>,
     /// The last target, and when to retry it if it was not reached.
     last: Option<(Target, Option<Instant>)>,
@@ -85,13 +84,13 @@ impl DriveSync {
         topology: &Arc<Topology>,
         cluster_state: &Arc<ClusterState>,
         store: &Arc<Store>,
-        host: Option<Arc<RpcServer>>,
+        host: &Arc<RpcServer>,
     ) -> Self {
         let mut this = Self {
             topology: Arc::clone(topology),
             cluster_state: Arc::clone(cluster_state),
             store: Arc::clone(store),
-            host,
+            host: Arc::clone(host),
             attached: BTreeSet::new(),
             last: None,
         };
@@ -110,7 +109,8 @@ impl DriveSync {
             if state.registry != seen {
                 seen.clone_from(&state.registry);
                 committed = Registry::parse(&seen).unwrap_or_default();
-                if self.host.is_none() {
+                // `PeerSync` does this on a node with peers.
+                if self.topology.is_single_node() {
                     self.topology.apply_registry(committed.clone());
                 }
             }
@@ -148,7 +148,7 @@ impl DriveSync {
         // The handles change before the registry does, but the next start reads only the registry.
         let registry = self.topology.registry();
         let is_single = !registry.has_multiple_nodes();
-        if is_single == self.host.is_none()
+        if is_single == self.topology.is_single_node()
             || self.cluster_state.voters().len() > 1
             || !persist_registry(&self.topology, registry).await
         {
@@ -167,7 +167,10 @@ impl DriveSync {
     /// Abandons a copy of the cluster state whose drives are lost. Returns whether the node must restart.
     async fn prepare_new_copy(&self, state: &State) -> bool {
         let cluster_state = &self.cluster_state;
-        if !cluster_state.lacks_drives() || cluster_state.is_read_only() || self.host.is_none() {
+        if !cluster_state.lacks_drives()
+            || cluster_state.is_read_only()
+            || self.topology.is_single_node()
+        {
             return false;
         }
         let chosen = choose_members(&state.layout, self.usable_drives());
@@ -227,10 +230,8 @@ impl DriveSync {
                 continue;
             }
             self.store.attach_drive(drive, Arc::clone(handle) as _);
-            if let Some(host) = &self.host
-                && handle.node() == self.topology.node_id
-            {
-                export_drive(host, self.store.export_drive(drive));
+            if handle.node() == self.topology.node_id {
+                export_drive(&self.host, self.store.export_drive(drive));
             }
         }
     }

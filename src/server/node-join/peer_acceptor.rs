@@ -6,13 +6,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
 
 use admission::Connection;
-use cluster_state::{CaVersion, Credential};
+use cluster_state::{CaVersion, ClusterState, Credential};
 use futures_util::future::OptionFuture;
 use node_drives::error::random;
-use node_drives::resolved_config::ResolvedConfig;
 use parking_lot::Mutex;
 use proto::Message;
-use rpc::{JOIN_ALPN, JoinError, JoinKey, MismatchLogger, NODE_ALPN, Peers, RpcServer};
+use rpc::{JOIN_ALPN, JoinError, JoinKey, MismatchLogger, NODE_ALPN, RpcServer};
 use rustls::ServerConfig;
 use server_http::listen::{AlpnHandler, ConnectionFuture};
 use tokio_rustls::server::TlsStream;
@@ -88,7 +87,16 @@ impl PeerAcceptor {
 
     /// Switches to authenticating joins with the root credential in the cluster state. The
     /// configured one may be outdated and must then not yield the secret.
-    pub(crate) fn set_root_key(&self, root: RootKey, configured: Option<Credential>) {
+    pub(crate) fn follow(
+        &self,
+        cluster_state: &Arc<ClusterState>,
+        ca: &Arc<CaManager>,
+        configured: Option<Credential>,
+    ) {
+        if let Some(bootstrapper) = self.bootstrapper.get() {
+            *bootstrapper.cluster_state.lock() = Arc::downgrade(cluster_state);
+        }
+        let root = RootKey::for_joins(Arc::clone(cluster_state), ca);
         *self.unpresented_root.lock() = configured;
         let _ = self.root.set(Arc::new(root));
     }
@@ -105,23 +113,13 @@ impl PeerAcceptor {
         self.mark_root_current();
     }
 
-    /// Accepts nodes that have a certificate of the node CA, and connects to them.
-    pub(crate) fn accept_peers(
-        &self,
-        node_config: &ResolvedConfig,
-        ca: &Arc<CaManager>,
-    ) -> (Arc<RpcServer>, Arc<Peers>) {
-        let peers = Peers::new(
-            node_config.node_id,
-            ca.credentials().clone(),
-            node_config.nodes.clone(),
-        );
-        let host = RpcServer::new(node_config.node_id);
-        let _ = self.host.set((Arc::clone(&host), Arc::clone(ca)));
-        (host, peers)
+    /// Passes the connections of nodes that have a certificate of the node CA to `host`.
+    pub(crate) fn accept_peers(&self, host: &Arc<RpcServer>, ca: &Arc<CaManager>) {
+        // Called once per process.
+        let _ = self.host.set((Arc::clone(host), Arc::clone(ca)));
     }
 
-    /// See [`ClusterState::lacks_secret`](cluster_state::ClusterState::lacks_secret).
+    /// See [`ClusterState::lacks_secret`].
     pub(crate) fn lacks_secret(&self) -> bool {
         self.root.get().is_some_and(|root| root.lacks_secret())
     }

@@ -97,7 +97,7 @@ impl ClusterAdmin {
     /// stops.
     pub fn subscribe(&self, filter: &StreamRequest) -> mpsc::Receiver<Bytes> {
         let node = &self.node;
-        let peers = node.admin_client.as_ref();
+        let peers = &node.admin_client;
         stream_events(
             filter,
             &node.sources,
@@ -112,10 +112,7 @@ impl ClusterAdmin {
         &self,
         request: M,
     ) -> Vec<(NodeId, Result<M::Response, String>)> {
-        match &self.node.admin_client {
-            Some(client) => client.broadcast(request).await,
-            None => Vec::new(),
-        }
+        self.node.admin_client.broadcast(request).await
     }
 
     /// Collects a document from each peer, and adds `local` for this node.
@@ -128,16 +125,15 @@ impl ClusterAdmin {
         let unreachable = |address| (address, Err("node is unreachable".to_owned()));
         let mut documents: ByNode<T> = known.values().cloned().map(unreachable).collect();
         documents.insert(self.address(self.node.topology.node_id), Ok(local));
-        if let Some(client) = &self.node.admin_client {
-            let calls = client
-                .live_peers()
-                .filter(|peer| known.contains_key(&peer.node))
-                .map(|peer| async move {
-                    let response = client.call_with_timeout(peer.node, request, timeout).await;
-                    (self.address(peer.node), response.and_then(from_document))
-                });
-            documents.extend(join_all(calls).await);
-        }
+        let client = &self.node.admin_client;
+        let calls = client
+            .live_peers()
+            .filter(|peer| known.contains_key(&peer.node))
+            .map(|peer| async move {
+                let response = client.call_with_timeout(peer.node, request, timeout).await;
+                (self.address(peer.node), response.and_then(from_document))
+            });
+        documents.extend(join_all(calls).await);
         documents
     }
 
@@ -160,7 +156,7 @@ impl Deployment for ClusterAdmin {
     fn sessions(&self, only: Option<String>) -> BoxFuture<'_, BTreeMap<String, Session>> {
         let node = &self.node;
         Box::pin(async move {
-            let peers = node.admin_client.iter().flat_map(|all| all.live_peers());
+            let peers = node.admin_client.live_peers();
             let mut live: Vec<_> = peers.map(|member| member.node).collect();
             live.push(node.topology.node_id);
             let all = live
@@ -319,14 +315,13 @@ async fn list_sessions(target: NodeId, only: Option<&str>, node: &LocalNode) -> 
         let after = all
             .last()
             .map_or_else(String::new, |last| last.access_key.clone());
-        let page = match &node.admin_client {
-            Some(admin_client) if target != node.topology.node_id => {
-                let only = only.map(str::to_owned);
-                let request = pb::SessionsRequest { after, only };
-                let response = admin_client.call(target, request).await;
-                response.and_then(from_document).unwrap_or_default()
-            }
-            _ => node.sessions(&after, only),
+        let page = if target == node.topology.node_id {
+            node.sessions(&after, only)
+        } else {
+            let only = only.map(str::to_owned);
+            let request = pb::SessionsRequest { after, only };
+            let response = node.admin_client.call(target, request).await;
+            response.and_then(from_document).unwrap_or_default()
         };
         if page.is_empty() {
             return all;

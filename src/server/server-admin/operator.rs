@@ -43,19 +43,17 @@ impl NodeAdminServer {
     }
 
     /// Starts handling requests from operator commands and, through `host`, from peers.
-    pub fn open(&self, node: Arc<LocalNode>, updater: Arc<Updater>, host: Option<&RpcServer>) {
+    pub fn open(&self, node: Arc<LocalNode>, updater: Arc<Updater>, host: &RpcServer) {
         let key = RootKey::new(Arc::clone(&node.cluster_state), &node.node_ca);
         let handler = Arc::new(RequestHandler {
             node,
             key,
             rejected_callers: MismatchLogger::default(),
         });
-        if let Some(host) = host {
-            host.register_service(Arc::new(NodeAdminService(
-                Arc::clone(&handler.node),
-                updater,
-            )));
-        }
+        host.register_service(Arc::new(NodeAdminService(
+            Arc::clone(&handler.node),
+            updater,
+        )));
         // Called once per process.
         let _ = self.handler.set(handler);
     }

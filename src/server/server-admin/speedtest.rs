@@ -69,8 +69,7 @@ impl SpeedTestRunner {
         request: M,
         time: Duration,
     ) -> Result<M::Response, String> {
-        let client = self.node.admin_client.as_ref();
-        let client = client.ok_or("no connection to the node")?;
+        let client = &self.node.admin_client;
         client
             .call_with_timeout(node, request, time + TIMEOUT_MARGIN)
             .await

@@ -79,7 +79,7 @@ pub(crate) async fn call(
     request: &Request,
     time_limit: Duration,
 ) -> Result<Bytes, String> {
-    let client = node.admin_client.as_ref().ok_or("the node has no peers")?;
+    let client = &node.admin_client;
     if client.live_peers().all(|member| member.node != peer) {
         return Err("the node is offline".to_owned());
     }

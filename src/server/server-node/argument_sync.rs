@@ -21,9 +21,7 @@ use tokio::time::Instant;
 
 use crate::layout_planning::{PlanningError, apply_edits};
 use crate::local_node::LocalNode;
-use crate::registry_admin::{
-    commit_additions, is_group_drained, live_peers, read_registry, remove_drives,
-};
+use crate::registry_admin::{commit_additions, is_group_drained, read_registry, remove_drives};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The delay after a failed plan. Each attempt measures all slots.
@@ -127,7 +125,11 @@ impl ArgumentSync<'_> {
         // Drained nodes keep their old arguments until they are switched off.
         let mut nodes = topology.nodes();
         nodes.retain(|node| !state.is_node_unused(node.as_u64()));
-        let peers = live_peers(self.node).filter(|peer| nodes.contains(&peer.node));
+        let peers = self
+            .node
+            .admin_client
+            .live_peers()
+            .filter(|peer| nodes.contains(&peer.node));
         let peers = Vec::from_iter(peers.map(|peer| {
             (
                 peer.status.address,

@@ -49,13 +49,14 @@ pub fn run(node: Arc<LocalNode>) -> BoxFuture<'static, ()> {
 /// Whether this node is the leader, and every online node has applied `version` or timed out.
 fn is_phase_over(node: &LocalNode, version: CaVersion, elapsed: Duration) -> bool {
     let is_applied = node.node_ca.applied_version() >= version;
-    let Some(admin_client) = &node.admin_client else {
+    if node.topology.is_single_node() {
         return is_applied;
-    };
+    }
     if !node.cluster_state.is_leader() {
         return false;
     }
-    let lagging = admin_client
+    let lagging = node
+        .admin_client
         .live_peers()
         .filter(|peer| peer.status.node_ca < version.0);
     let lagging: Vec<String> = lagging.map(|peer| peer.status.address).collect();

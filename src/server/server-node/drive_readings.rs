@@ -55,12 +55,11 @@ impl DriveReading {
 /// Returns the drive reports of all live nodes.
 pub(crate) fn all_drives(
     topology: &Topology,
-    admin_client: Option<&NodeAdminClient>,
+    admin_client: &NodeAdminClient,
 ) -> Vec<NodeDriveStatus> {
-    let peers = admin_client
-        .into_iter()
-        .flat_map(NodeAdminClient::live_peers);
-    let remote = peers.flat_map(|member| member.status.drives);
+    let remote = admin_client
+        .live_peers()
+        .flat_map(|member| member.status.drives);
     let local = topology.local_handles().map(|handle| drive_report(handle));
     local.chain(remote).collect()
 }
@@ -68,7 +67,7 @@ pub(crate) fn all_drives(
 impl LocalNode {
     /// Returns the drive reports of all live nodes.
     pub fn drive_reports(&self) -> Vec<NodeDriveStatus> {
-        all_drives(&self.topology, self.admin_client.as_ref())
+        all_drives(&self.topology, &self.admin_client)
     }
 
     /// Reads the drives of all nodes. Omits drained ones, so that unplugging them raises no alert.

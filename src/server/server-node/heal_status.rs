@@ -41,7 +41,7 @@ impl LocalNode {
     }
 
     pub(crate) fn scan_progress(&self) -> ScanProgress {
-        let admin_client = self.admin_client.as_ref();
+        let admin_client = &self.admin_client;
         scan_progress(&self.topology, &self.store, &self.maintenance, admin_client)
     }
 

@@ -13,7 +13,7 @@ use crate::rebuild::{estimate_all_keys, estimate_leased_keys, estimate_rebuild_k
 impl LocalNode {
     /// Returns the status of this node's jobs.
     pub fn job_report(&self) -> Vec<KindStatus> {
-        let drives = || all_drives(&self.topology, self.admin_client.as_ref());
+        let drives = || all_drives(&self.topology, &self.admin_client);
         let usage = LazyCell::new(|| self.usage.borrow().buckets());
         let count = |bucket: Option<BucketId>, field: fn(&BucketUsage) -> u64| match bucket {
             Some(id) => usage.get(&id).map_or(0, field),

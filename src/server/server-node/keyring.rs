@@ -19,7 +19,6 @@ use server_host::certs::trust::client_config;
 use tokio::task::JoinSet;
 use types::{DeploymentId, NodeId};
 
-use crate::node_admin_client::NodeAdminClient;
 use crate::startup::StartedNode;
 
 pub use kms::BUILT_IN_KEY;
@@ -55,7 +54,7 @@ pub fn spawn_key_tasks(
     tasks: &mut JoinSet<()>,
 ) {
     let cluster_state = &started.cluster_state;
-    let admin_client = started.cluster_handle.as_ref().map(NodeAdminClient::new);
+    let admin_client = started.admin_client.clone();
     tasks.spawn(Arc::clone(keyring).run_maintenance());
     let rewrapper = Rewrapper {
         cluster_state: Arc::clone(cluster_state),
@@ -65,7 +64,7 @@ pub fn spawn_key_tasks(
             let admin_client = admin_client.clone();
             let node = NodeId::new(node);
             Box::pin(async move {
-                let response = admin_client?
+                let response = admin_client
                     .call_with_timeout(node, KeyConfigRequest {}, KEY_SETUP_TIMEOUT)
                     .await;
                 Some(response.ok()?.config_id)

@@ -12,7 +12,6 @@ use types::Slot;
 
 use crate::bucket_usage::{UnknownSlotUsage, bytes_per_position};
 use crate::local_node::LocalNode;
-use crate::node_admin_client::NodeAdminClient;
 
 /// The part of a drive that plans leave free. A drive is not full while it has this much.
 const RESERVE_PERCENT: u64 = 2;
@@ -23,10 +22,7 @@ const RESERVE_PERCENT: u64 = 2;
 /// drive counts as offline: it cannot store the fences of a move, so its data must be rebuilt. So does
 /// a spare until it votes, because no plan can use it before.
 pub fn observe(node: &LocalNode, layout: &Layout) -> Facts {
-    let peers = node
-        .admin_client
-        .iter()
-        .flat_map(NodeAdminClient::live_peers);
+    let peers = node.admin_client.live_peers();
     let live = peers.map(|peer| peer.node).chain([node.topology.node_id]);
     let live = BTreeSet::from_iter(live.map(|id| id.as_u64()));
     let reports = node.drive_reports().into_iter();
@@ -104,7 +100,7 @@ async fn measure_rows(
     layout: &Layout,
     mut facts: Facts,
 ) -> Result<(Facts, Option<Facts>), UnknownSlotUsage> {
-    let client = node.admin_client.as_ref();
+    let client = &node.admin_client;
     facts.shard_bytes = bytes_per_position(client, &node.topology, layout).await?;
     let buckets = node.usage.borrow().buckets();
     let records: u64 = buckets.values().map(|usage| usage.charged.objects).sum();

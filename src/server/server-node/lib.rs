@@ -6,7 +6,7 @@
 //!
 //! # Invariants
 //!
-//! - A single node runs the same code as a cluster, without a node admin client.
+//! - A single node runs the same code as a cluster, with an empty set of peers.
 //! - Every request to a peer has a time limit.
 
 pub mod argument_sync;

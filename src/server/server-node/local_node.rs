@@ -106,8 +106,8 @@ pub struct LocalNode {
     pub heal_jobs: HealJobs,
     /// The sources of logs, traces and audit records.
     pub sources: Arc<EventSources>,
-    /// `None` in a single-node deployment.
-    pub admin_client: Option<NodeAdminClient>,
+    /// Sends admin requests to the peers.
+    pub admin_client: NodeAdminClient,
 }
 
 impl LocalNode {

@@ -5,7 +5,6 @@ use std::sync::Arc;
 use admin_types::jobs::JobControls;
 use cluster_state::ClusterState;
 use maintenance::ClusterEnvironment;
-use membership::Member;
 use parking_lot::Mutex;
 use server_host::cpu::CpuSample;
 use server_http::client_load::ClientLoad;
@@ -16,7 +15,7 @@ use crate::startup::StartedNode;
 
 /// The conditions that maintenance checks before expiring uploads or speeding up.
 pub struct ClusterConditions {
-    admin_client: Option<NodeAdminClient>,
+    admin_client: NodeAdminClient,
     cluster_state: Arc<ClusterState>,
     load: Arc<ClientLoad>,
     last_cpu_sample: Mutex<CpuSample>,
@@ -25,19 +24,12 @@ pub struct ClusterConditions {
 impl ClusterConditions {
     /// Creates the context.
     pub fn new(started: &StartedNode, load: &Arc<ClientLoad>) -> Arc<Self> {
-        let cluster_handle = started.cluster_handle.as_ref();
         Arc::new(Self {
-            admin_client: cluster_handle.map(NodeAdminClient::new),
+            admin_client: started.admin_client.clone(),
             cluster_state: Arc::clone(&started.cluster_state),
             load: Arc::clone(load),
             last_cpu_sample: Mutex::new(CpuSample::now()),
         })
-    }
-
-    fn live_peers(&self) -> impl Iterator<Item = Member> {
-        self.admin_client
-            .iter()
-            .flat_map(NodeAdminClient::live_peers)
     }
 }
 
@@ -59,7 +51,11 @@ impl ClusterEnvironment for ClusterConditions {
     }
 
     fn has_active_clients(&self) -> bool {
-        !self.load.is_idle() || self.live_peers().any(|member| !member.status.idle)
+        !self.load.is_idle()
+            || self
+                .admin_client
+                .live_peers()
+                .any(|member| !member.status.idle)
     }
 
     fn measure_cpu_percent(&self) -> Option<u32> {

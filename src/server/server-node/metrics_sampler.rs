@@ -11,7 +11,6 @@ use types::Timestamp;
 
 use crate::local_node::LocalNode;
 use crate::metrics_history::MetricsReading;
-use crate::node_admin_client::NodeAdminClient;
 
 const INTERVAL_MS: u64 = MetricsSample::INTERVAL_SECS * 1000;
 
@@ -23,12 +22,8 @@ pub fn spawn(node: &Arc<LocalNode>, metrics: &Arc<Metrics>) {
     let metrics = Arc::clone(metrics);
     tokio::spawn(async move {
         let read = || {
-            let peers = node.admin_client.as_ref().map(NodeAdminClient::traffic);
-            MetricsReading::take(
-                &metrics,
-                &node.read_local_drives(),
-                peers.unwrap_or_default(),
-            )
+            let peers = node.admin_client.traffic();
+            MetricsReading::take(&metrics, &node.read_local_drives(), peers)
         };
         let mut earlier = read();
         let mut draining = node.draining.clone();

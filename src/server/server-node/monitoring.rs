@@ -4,7 +4,7 @@ use std::time::SystemTime;
 
 use health::{NodeReport, StopBlocker};
 use http::HeaderMap;
-use membership::{Membership, NodeHealStatus};
+use membership::NodeHealStatus;
 use metrics_page::{Page, Scope, labels};
 use node_join::ServingStatus;
 use server_http::listen::{Caller, to_client_connection};
@@ -12,7 +12,6 @@ use server_telemetry::health::HealthView;
 use server_telemetry::router::MonitoredNode;
 
 use crate::local_node::LocalNode;
-use crate::node_admin_client::NodeAdminClient;
 use crate::root_credential;
 
 impl MonitoredNode for LocalNode {
@@ -91,7 +90,7 @@ impl ServingStatus for LocalNode {
 impl LocalNode {
     /// Writes the number of nodes and, unless this is the only one, the connections to the others.
     fn write_peer_metrics(&self, page: &mut Page) {
-        let client = self.admin_client.as_ref();
+        let client = &self.admin_client;
         if page.covers(&[Scope::Cluster]) {
             let online = 1 + self.live_peers().len();
             page.gauge("minio_cluster_nodes_online_total", "Online nodes.", online);
@@ -103,12 +102,11 @@ impl LocalNode {
             );
         }
         if page.covers(&[Scope::Node]) {
-            let members = client.map(NodeAdminClient::members);
-            let rejected = members.map_or(0, Membership::rejected_messages);
+            let rejected = client.members().rejected_messages();
             let help = "Gossip messages rejected as malformed, too large or from an unknown node.";
             page.counter("sarsen_gossip_rejected_total", help, rejected);
         }
-        if let Some(client) = client.filter(|_| page.covers(&[Scope::Cluster, Scope::Node])) {
+        if !self.topology.is_single_node() && page.covers(&[Scope::Cluster, Scope::Node]) {
             client.traffic().write_metrics(page);
             let mut peers = page.rows(client.pings(), |(peer, _)| labels(&[("peer", peer)]));
             let help = "1 if another node responded to this node's last status poll.";

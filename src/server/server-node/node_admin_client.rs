@@ -15,7 +15,7 @@ use types::NodeId;
 /// Default time limit for a response.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Sends admin requests to the other nodes of the cluster.
+/// Sends admin requests to the other nodes, of which there may be none.
 #[derive(Clone)]
 pub struct NodeAdminClient {
     node_id: NodeId,
@@ -26,7 +26,7 @@ pub struct NodeAdminClient {
 
 impl NodeAdminClient {
     /// Creates a client that shares the node's connections to its peers.
-    pub fn new(cluster_handle: &ClusterHandle) -> Self {
+    pub(crate) fn new(cluster_handle: &ClusterHandle) -> Self {
         Self {
             node_id: cluster_handle.process.0,
             members: Arc::clone(&cluster_handle.publisher.members),

@@ -1,10 +1,8 @@
 //! Collects the faults of this node and of its peers, for the log and for the advisor.
 
-use membership::Membership;
 use server_telemetry::self_check::SelfCheck;
 
 use crate::local_node::LocalNode;
-use crate::node_admin_client::NodeAdminClient;
 
 const ONE_WAY: &str = "it is running, but does not respond at its address; check its firewall, \
                        and stop any machine that it has replaced";
@@ -15,17 +13,16 @@ pub(crate) const SLOW: &str =
 impl LocalNode {
     /// Returns the state of this node's clock, links, Raft instance and log.
     pub(crate) fn self_check(&self) -> SelfCheck {
-        let client = self.admin_client.as_ref();
-        let members = client.map(NodeAdminClient::members);
+        let client = &self.admin_client;
         SelfCheck {
             clock_skew_ms: self.cluster_state.time().skew_ms(),
             is_isolated: self.cluster_state.is_isolated(),
             is_stale: self.iam.check_staleness().is_err(),
             has_stopped_tasks: self.cluster_state.has_stopped()
-                || members.is_some_and(Membership::has_stopped),
+                || !self.topology.is_single_node() && client.members().has_stopped(),
             sync_time: self.cluster_state.sync_time(),
             is_log_blocked: self.sources.log_buffer.writer.is_blocked(),
-            has_unresolved_peers: client.is_some_and(NodeAdminClient::has_unresolved_peers),
+            has_unresolved_peers: client.has_unresolved_peers(),
         }
     }
 
@@ -33,11 +30,7 @@ impl LocalNode {
     pub(crate) fn link_faults(&self) -> Vec<(String, &'static str)> {
         let cluster_state = &self.cluster_state;
         let one_way = cluster_state.one_way_callers();
-        let live = Vec::from_iter(
-            self.admin_client
-                .iter()
-                .flat_map(NodeAdminClient::live_peers),
-        );
+        let live = Vec::from_iter(self.admin_client.live_peers());
         let fault_of = |(node, address): (u64, String)| {
             let is_serving = live
                 .iter()

@@ -22,7 +22,6 @@ use tokio::time::{Instant, sleep, timeout};
 use types::{NodeId, Slot};
 
 use crate::local_node::LocalNode;
-use crate::node_admin_client::NodeAdminClient;
 
 /// For how long probes reuse this node's report, which visits every slot.
 const REPORT_TTL: Duration = Duration::from_millis(250);
@@ -55,8 +54,7 @@ fn peer_report(status: &NodeStatus, own: &NodeReport) -> NodeReport {
 
 impl LocalNode {
     pub(crate) fn live_peers(&self) -> Vec<Member> {
-        let clients = self.admin_client.iter();
-        clients.flat_map(NodeAdminClient::live_peers).collect()
+        self.admin_client.live_peers().collect()
     }
 
     /// Builds this node's report.
@@ -156,12 +154,13 @@ impl LocalNode {
 
     /// Whether every slot is leased to a live process.
     fn all_slots_leased(&self) -> bool {
-        self.admin_client.as_ref().is_none_or(|admin_client| {
-            let process = |member: Member| (member.node.as_u64(), member.incarnation.as_u64());
-            let live = BTreeMap::from_iter(admin_client.members().live_members().map(process));
-            let is_held = |lease: &Lease| live.get(&lease.node) == Some(&lease.incarnation);
-            self.cluster_state.view().leases.iter().all(is_held)
-        })
+        if self.topology.is_single_node() {
+            return true;
+        }
+        let process = |member: Member| (member.node.as_u64(), member.incarnation.as_u64());
+        let live = BTreeMap::from_iter(self.admin_client.members().live_members().map(process));
+        let is_held = |lease: &Lease| live.get(&lease.node) == Some(&lease.incarnation);
+        self.cluster_state.view().leases.iter().all(is_held)
     }
 
     /// Returns the current health of the deployment.
@@ -249,9 +248,7 @@ impl LocalNode {
 
     /// Returns the response of each live peer, or `None` if it sends none in time.
     async fn ask_peers<M: Method<Request> + Copy>(&self, request: M) -> Vec<Option<M::Response>> {
-        let Some(client) = &self.admin_client else {
-            return Vec::new();
-        };
+        let client = &self.admin_client;
         let call = |peer: Member| client.call_with_timeout(peer.node, request, PEER_TIMEOUT);
         let responses = join_all(client.live_peers().map(call)).await;
         responses.into_iter().map(Result::ok).collect()

@@ -14,7 +14,6 @@ use server_host::{device_counters, host_metrics};
 
 use crate::bucket_usage::UsageSnapshot;
 use crate::local_node::LocalNode;
-use crate::node_admin_client::NodeAdminClient;
 
 impl LocalNode {
     /// Returns the keys with writes in progress on this node.
@@ -34,13 +33,12 @@ impl LocalNode {
     pub fn newest_usage(&self) -> BoxFuture<'_, UsageSnapshot> {
         Box::pin(async move {
             let mut newest = self.usage.borrow().clone();
-            if let Some(admin_client) = &self.admin_client {
-                let fetch = |peer: Member| newest.fetch(admin_client, peer.node);
-                let fetched = join_all(admin_client.live_peers().map(fetch)).await;
-                for snapshot in fetched.into_iter().flatten() {
-                    if snapshot.is_newer_than(&newest) {
-                        newest = snapshot;
-                    }
+            let admin_client = &self.admin_client;
+            let fetch = |peer: Member| newest.fetch(admin_client, peer.node);
+            let fetched = join_all(admin_client.live_peers().map(fetch)).await;
+            for snapshot in fetched.into_iter().flatten() {
+                if snapshot.is_newer_than(&newest) {
+                    newest = snapshot;
                 }
             }
             newest
@@ -90,11 +88,7 @@ impl LocalNode {
                 objects_scanned: maintenance.scanned_keys() + maintenance.scrubbed_keys(),
                 heal_scan: (scan.scanned, scan.expected),
                 drives,
-                pings: self
-                    .admin_client
-                    .as_ref()
-                    .map(NodeAdminClient::pings)
-                    .unwrap_or_default(),
+                pings: self.admin_client.pings(),
                 ..host_metrics()
             }
         })

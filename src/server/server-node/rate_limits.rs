@@ -32,18 +32,16 @@ pub fn spawn(node: &Arc<LocalNode>) {
             }
             meters.sample(sampled.elapsed(), &cluster_state.view().rate_limits);
             sampled = Instant::now();
-            let claims = match &client {
-                Some(client) if !meters.claims().is_empty() => {
-                    fetch(client, RateClaimsRequest {}).await
-                }
-                _ => Vec::new(),
+            let claims = if meters.claims().is_empty() {
+                Vec::new()
+            } else {
+                fetch(&client, RateClaimsRequest {}).await
             };
             meters.set_peer_claims(&claims);
-            let activity = match &client {
-                Some(client) if !meters.heavy_users().is_empty() => {
-                    fetch(client, ActivityRequest { buckets: false }).await
-                }
-                _ => Vec::new(),
+            let activity = if meters.heavy_users().is_empty() {
+                Vec::new()
+            } else {
+                fetch(&client, ActivityRequest { buckets: false }).await
             };
             meters.set_peer_activity(&activity);
         }

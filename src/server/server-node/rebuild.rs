@@ -47,7 +47,7 @@ pub fn run(
     cluster_state: Arc<ClusterState>,
     store: Arc<Store>,
     stats: Arc<MaintenanceStats>,
-    admin_client: Option<NodeAdminClient>,
+    admin_client: NodeAdminClient,
     mut rebuilt: watch::Receiver<()>,
 ) -> BoxFuture<'static, ()> {
     let discards = discard_unreadable_blocks(
@@ -73,10 +73,10 @@ pub fn run(
                 }
                 _ = ticks.tick() => {
                     join_all(topology.open_drives().iter().map(|drive| drive.check_files())).await;
-                    report_lost_files(&topology, &store, admin_client.as_ref()).await;
+                    report_lost_files(&topology, &store, &admin_client).await;
                     activate_rebuilt(&topology, &cluster_state, &store).await;
                     log_stalled_rebuild(&topology, &cluster_state);
-                    log_progress(&topology, &store, &stats, admin_client.as_ref());
+                    log_progress(&topology, &store, &stats, &admin_client);
                     let has_scrubbed = std::mem::replace(&mut scrubs, stats.scrubs()) < scrubs;
                     // Log parity can restore an inline object that heal reports as lost.
                     if std::mem::replace(&mut lost, stats.lost()) < lost || has_scrubbed {
@@ -98,18 +98,12 @@ pub fn run(
 
 /// Makes all nodes check for the shard files that a local drive has lost. A node that misses the
 /// request falls back on the sampling in its heal scan.
-async fn report_lost_files(
-    topology: &Topology,
-    store: &Store,
-    admin_client: Option<&NodeAdminClient>,
-) {
+async fn report_lost_files(topology: &Topology, store: &Store, admin_client: &NodeAdminClient) {
     let affected = topology.open_drives().into_iter();
     let affected = affected.filter(|drive| drive.take_lost_files());
     if affected.count() > 0 {
         store.healer().request_full_file_check();
-        if let Some(admin_client) = admin_client {
-            admin_client.broadcast(CheckShardFilesRequest {}).await;
-        }
+        admin_client.broadcast(CheckShardFilesRequest {}).await;
     }
 }
 
@@ -141,7 +135,7 @@ pub(crate) fn scan_progress(
     topology: &Topology,
     store: &Store,
     stats: &MaintenanceStats,
-    admin_client: Option<&NodeAdminClient>,
+    admin_client: &NodeAdminClient,
 ) -> ScanProgress {
     let drives = all_drives(topology, admin_client);
     if let Some(rebuild) = stats.rebuild_progress() {
@@ -236,7 +230,7 @@ fn log_progress(
     topology: &Topology,
     store: &Store,
     stats: &MaintenanceStats,
-    admin_client: Option<&NodeAdminClient>,
+    admin_client: &NodeAdminClient,
 ) {
     let drives: Vec<String> = rebuilding_drives(topology)
         .iter()

@@ -5,14 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use cluster_state::{Command, ProposeError, RegistryUpdate, State};
 use futures_util::future::BoxFuture;
 use layout::{DriveEntry, DriveRole, Labels, LayoutChange};
-use membership::Member;
 use node_drives::registry::{Argument, DriveGroup, Registry};
 use node_join::poll_briefly;
 use server_config::{NodeAddress, parse_endpoints};
 
 use crate::growth;
 use crate::local_node::LocalNode;
-use crate::node_admin_client::NodeAdminClient;
 
 /// The most drives in one request.
 const ADDED_DRIVES_MAX: usize = 1024;
@@ -53,7 +51,7 @@ pub fn add_endpoints<'a>(
         poll_briefly(|| !node.cluster_state.view().registry.is_empty()).await;
         let state = node.cluster_state.view();
         let (mut registry, layout) = (read_registry(node, &state)?, &state.layout);
-        if let Some(own) = own.filter(|_| node.admin_client.is_none()) {
+        if let Some(own) = own.filter(|_| node.topology.is_single_node()) {
             growth::check_new_peers(node, &own, &arguments)
                 .await
                 .map_err(RegistryError::Invalid)?;
@@ -162,7 +160,9 @@ pub fn remove_drives<'a>(
             ));
         }
         let voters = node.cluster_state.voters();
-        let live = live_peers(node)
+        let live = node
+            .admin_client
+            .live_peers()
             .map(|peer| peer.node.as_u64())
             .chain([node.cluster_state.node()]);
         let remaining =
@@ -210,7 +210,8 @@ pub fn is_safe_to_unplug(node: &LocalNode, drive: u16) -> bool {
 /// Returns the drives that must stay in place even if they are empty, each with cause and
 /// remedy. This does not apply if their whole node leaves.
 pub fn pinned_drives(node: &LocalNode) -> BTreeMap<u16, String> {
-    live_peers(node)
+    node.admin_client
+        .live_peers()
         .flat_map(|peer| peer.status.pinned_drives)
         .chain(node.topology.pinned_drives())
         .collect()
@@ -226,13 +227,11 @@ pub fn is_group_drained(node: &LocalNode, group: &DriveGroup) -> bool {
 
 fn is_released(node: &LocalNode, drive: u16) -> bool {
     let is_local = node.topology.released_drives.lock().contains(&drive);
-    is_local || live_peers(node).any(|peer| peer.status.released_drives.contains(&drive))
-}
-
-pub(crate) fn live_peers(node: &LocalNode) -> impl Iterator<Item = Member> {
-    node.admin_client
-        .iter()
-        .flat_map(NodeAdminClient::live_peers)
+    is_local
+        || node
+            .admin_client
+            .live_peers()
+            .any(|peer| peer.status.released_drives.contains(&drive))
 }
 
 /// Expands the operator's patterns, URLs or paths.
@@ -277,7 +276,7 @@ pub(crate) fn read_registry(node: &LocalNode, state: &State) -> Result<Registry,
     {
         return Err(RegistryError::Busy("the nodes have not agreed on their drives yet; check that all are running, and repeat the command".to_owned()));
     }
-    if node.admin_client.is_some() != registry.has_multiple_nodes() {
+    if node.topology.is_single_node() == registry.has_multiple_nodes() {
         return Err(RegistryError::Busy(
             "the server is restarting; repeat the command".to_owned(),
         ));

@@ -9,7 +9,6 @@ use proto::admin::ReplicationReportRequest;
 use replication::{Replicator, ReplicatorConfig};
 use s3_api::ReplicationDecryptor;
 
-use crate::node_admin_client::NodeAdminClient;
 use crate::startup::{StartedNode, StartupContext};
 
 /// Creates the replicator of this node. It trusts the system's CAs and the configured ones.
@@ -26,7 +25,7 @@ pub fn new_replicator(
         sources,
         ..
     } = started;
-    let admin_client = started.cluster_handle.as_ref().map(NodeAdminClient::new);
+    let admin_client = started.admin_client.clone();
     Replicator::new(ReplicatorConfig {
         runner: Arc::clone(runner),
         store: Arc::clone(store),
@@ -43,9 +42,6 @@ pub fn new_replicator(
         fetch_peer_reports: Box::new(move |bucket| {
             let client = admin_client.clone();
             Box::pin(async move {
-                let Some(client) = client else {
-                    return Vec::new();
-                };
                 let responses = client.broadcast(ReplicationReportRequest { bucket }).await;
                 let documents = responses.into_iter().filter_map(|(_, result)| result.ok());
                 let reports =

@@ -11,13 +11,13 @@ use crypto::VersionMac;
 use drive::AUDIT_QUEUES;
 use futures_util::future::LocalBoxFuture;
 use layout::DriveRole;
-use maintenance::{ClusterBucketState, ClusterLifecycle, MajorityClock, StoreSync};
+use maintenance::{ClusterBucketState, ClusterLifecycle, MajorityClock};
 use node_drives::drive_handle::is_online;
 use node_drives::store_setup;
 use node_drives::topology::Topology;
 use node_drives::tracer::{DriveCall, TraceSink};
 use node_join::{
-    CaManager, ClusterError, ClusterHandle, JoinContext, PeerAcceptor, join_deployment,
+    CaManager, ClusterError, ClusterHandle, JoinedNode, PeerAcceptor, join_deployment,
 };
 use notify::Notifier;
 use replication::{ReplicationRules, Version};
@@ -33,9 +33,9 @@ use server_telemetry::node_context::NodeContext;
 use server_telemetry::request_log::audit::Audit;
 use server_telemetry::request_log::{AuthFailures, RequestSinks};
 use server_telemetry::storage_trace::{TraceChannel, TraceEvent, heal_observer};
-use store::{ForwardTransport, Store, StoreServices};
-use tokio::task::JoinSet;
+use store::{Store, StoreServices};
 
+use crate::node_admin_client::NodeAdminClient;
 use crate::reloadable::effective_config;
 use crate::streaming::EventSources;
 
@@ -61,8 +61,6 @@ pub struct StartupContext<'a> {
 pub struct StartedNode {
     /// The startup configuration, with the node numbers of the registry.
     pub config: Config,
-    /// The tasks of a single node. In a cluster, `cluster_handle` has them.
-    pub tasks: JoinSet<()>,
     /// The nodes and their drives.
     pub topology: Arc<Topology>,
     /// This node's replica of the cluster state.
@@ -77,10 +75,10 @@ pub struct StartedNode {
     pub generated_root: Option<cluster_state::Credential>,
     /// The root credential that this node had stored before this start.
     pub previous_root: Option<cluster_state::Credential>,
-    /// `None` in a single-node deployment.
-    pub cluster_handle: Option<ClusterHandle>,
-    /// Applies cluster state changes to the store. `None` if it is already running.
-    pub follower: Option<StoreSync>,
+    /// The node's connections to its peers, and the tasks that serve them.
+    pub cluster_handle: ClusterHandle,
+    /// Sends admin requests to the peers.
+    pub admin_client: NodeAdminClient,
 }
 
 /// Joins the deployment, and opens the store.
@@ -93,33 +91,26 @@ pub fn start_node<'a>(
     acceptor: &'a Arc<PeerAcceptor>,
 ) -> LocalBoxFuture<'a, Result<StartedNode, ClusterError>> {
     Box::pin(async move {
-        let sources = std::cell::OnceCell::new();
-        let join = JoinContext {
-            config: context.config,
-            control: context.control,
-            load: &context.metrics.demand,
-            open_store: &|config, topology, cluster_state, transport| {
-                let context = StartupContext { config, ..*context };
-                let address = config.nodes.get(&topology.node_id).map(ToString::to_string);
-                let (store, opened) =
-                    context.open_store(address, topology, cluster_state, transport)?;
-                sources.get_or_init(|| opened);
-                Ok(store)
-            },
+        let load = &context.metrics.demand;
+        let mut joined = join_deployment(context.config, acceptor, context.control, load).await?;
+        let config = joined.handle.publisher.node_config.config.clone();
+        let context = StartupContext {
+            config: &config,
+            ..*context
         };
-        let joined = join_deployment(&join, acceptor).await?;
+        let (store, sources) = context.open_store(&joined).map_err(ClusterError::Audit)?;
+        joined.serve(&store).await;
         Ok(StartedNode {
-            config: joined.config,
-            tasks: joined.tasks,
+            config,
             topology: joined.topology,
             cluster_state: joined.cluster_state,
-            store: joined.store,
-            sources: Arc::clone(sources.get().expect("joining opens the store")),
+            store,
+            sources,
             node_ca: joined.node_ca,
             generated_root: joined.generated_root,
             previous_root: joined.previous_root,
-            cluster_handle: joined.cluster_handle,
-            follower: joined.follower,
+            admin_client: NodeAdminClient::new(&joined.handle),
+            cluster_handle: joined.handle,
         })
     })
 }
@@ -146,15 +137,14 @@ impl TraceSink for StorageTraces {
 
 impl StartupContext<'_> {
     /// Opens the store with all its services, and the receivers of its events. It holds no leases
-    /// yet. `address` is this node's `host:port` in the drive arguments, if they have one.
-    fn open_store(
-        &self,
-        address: Option<String>,
-        topology: &Arc<Topology>,
-        cluster_state: &Arc<ClusterState>,
-        transport: Arc<dyn ForwardTransport>,
-    ) -> io::Result<(Arc<Store>, Arc<EventSources>)> {
-        let sources = self.event_sources(address, topology, cluster_state)?;
+    /// yet.
+    fn open_store(&self, joined: &JoinedNode) -> io::Result<(Arc<Store>, Arc<EventSources>)> {
+        let JoinedNode {
+            topology,
+            cluster_state,
+            ..
+        } = joined;
+        let sources = self.event_sources(topology, cluster_state)?;
         let sinks = Arc::clone(&sources.sinks);
         let lifecycle = ClusterLifecycle {
             cluster_state: Arc::clone(cluster_state),
@@ -168,7 +158,7 @@ impl StartupContext<'_> {
         let [drive_traces, heal_traces] = sources.traces.clone();
         (topology.traces).get_or_init(|| Box::new(StorageTraces(drive_traces)));
         let services = StoreServices {
-            transport,
+            transport: Arc::clone(&joined.transport),
             upload_pool: topology.options.limits.upload_pool.clone(),
             inline_memory: topology.options.limits.upload_pool.capacity() / 2,
             history_window_len: store::HISTORY_WINDOW_LEN,
@@ -193,11 +183,11 @@ impl StartupContext<'_> {
 
     fn event_sources(
         &self,
-        address: Option<String>,
         topology: &Arc<Topology>,
         cluster_state: &Arc<ClusterState>,
     ) -> io::Result<Arc<EventSources>> {
         let config = self.config;
+        let address = config.nodes.get(&topology.node_id).map(ToString::to_string);
         let listen_address = || self.listening.first().map(ToString::to_string);
         let address = address.or_else(listen_address).unwrap_or_default();
         let scheme = if config.tls == Tls::Plain {

@@ -273,7 +273,7 @@ fn matches_filter(
 pub fn stream_events(
     filter: &StreamRequest,
     sources: &Arc<EventSources>,
-    admin_client: Option<&NodeAdminClient>,
+    admin_client: &NodeAdminClient,
     nodes: &BTreeMap<NodeId, String>,
     draining: &watch::Receiver<bool>,
 ) -> mpsc::Receiver<Bytes> {
@@ -296,9 +296,6 @@ pub fn stream_events(
             {}
         });
     }
-    let Some(admin_client) = admin_client else {
-        return lines;
-    };
     let feed_id = getrandom::u64().unwrap_or_default();
     let peers = nodes.iter();
     let peers =

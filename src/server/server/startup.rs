@@ -54,7 +54,6 @@ use server_node::join_audit::JoinAudit;
 use server_node::keyring::{disable_core_dumps, open_keyring, spawn_key_tasks};
 use server_node::local_node::{LocalNode, SetupStatus};
 use server_node::maintenance_context::ClusterConditions;
-use server_node::node_admin_client::NodeAdminClient;
 use server_node::reloadable::{Reloadable, effective_config};
 use server_node::replicator::new_replicator;
 use server_node::s3_service::{S3Service, default_request_slots, s3_handler_config};
@@ -301,7 +300,7 @@ async fn run(
     let current = effective_config(&config, &started.cluster_state.view().settings.current);
     started.sources.configure(&started.store, &current);
     let (rate_tx, rate_rx) = watch::channel(current.maintenance);
-    let mut background = BackgroundTasks::start(&context, rate_rx.into(), &mut started, keyring);
+    let mut background = BackgroundTasks::start(&context, rate_rx.into(), &started, keyring);
     let (drain, draining) = watch::channel(false);
     let node = build_node(&context, &started, &mut background, draining);
 
@@ -358,7 +357,7 @@ async fn run(
         if !control.should_restart() {
             process.announce_stop();
         }
-        leave_cluster(started.cluster_handle.as_ref(), &node, &config).await;
+        leave_cluster(&started.cluster_handle, &node, &config).await;
     };
     tokio::select! {
         abandoned = &mut ports.serving => {
@@ -383,7 +382,7 @@ fn start_admin(
     process: &Arc<Process>,
     admin_server: &NodeAdminServer,
 ) -> Arc<ClusterAdmin> {
-    let host = started.cluster_handle.as_ref().map(|handle| &*handle.host);
+    let host = &started.cluster_handle.host;
     let updater = Updater::spawn(config, node, process);
     admin_server.open(Arc::clone(node), Arc::clone(&updater), host);
     Arc::new(ClusterAdmin::new(config, node, &updater))
@@ -546,11 +545,10 @@ fn build_node(
     iam.set_root_disabled(config.trust.root_disabled);
     iam.set_guardrails(config.trust.guardrails);
     let iam = Arc::new(iam);
-    if started.cluster_handle.is_some() {
+    if !started.topology.is_single_node() {
         let iam = Arc::clone(&iam);
         tokio::spawn(async move { iam.run_pause_detector().await });
     }
-    let admin_client = started.cluster_handle.as_ref().map(NodeAdminClient::new);
     let runner = background.maintenance.runner();
     let replicator = new_replicator(context, started, &iam, &background.keyring, runner);
     let usage = background.usage.clone();
@@ -587,14 +585,12 @@ fn build_node(
         heal_jobs: HealJobs::new(&started.cluster_state, &started.store, runner),
         jobs: Arc::clone(runner),
         sources: Arc::clone(&started.sources),
-        admin_client,
+        admin_client: started.admin_client.clone(),
     });
-    if let Some(cluster_handle) = &started.cluster_handle {
-        cluster_handle
-            .publisher
-            .node
-            .get_or_init(|| Arc::<LocalNode>::downgrade(&node));
-    }
+    let publisher = &started.cluster_handle.publisher;
+    publisher
+        .node
+        .get_or_init(|| Arc::<LocalNode>::downgrade(&node));
     let parity_tracker = bucket_usage::track_stored_parity(Arc::clone(&node));
     background.tasks.spawn(parity_tracker);
     background.tasks.spawn({
@@ -623,8 +619,8 @@ fn bulk_service(node: &LocalNode, connect: InMemoryConnector) -> Arc<BulkService
     })
 }
 
-async fn leave_cluster(cluster_handle: Option<&ClusterHandle>, node: &LocalNode, config: &Config) {
-    if let Some(cluster_handle) = cluster_handle {
+async fn leave_cluster(cluster_handle: &ClusterHandle, node: &LocalNode, config: &Config) {
+    if !node.topology.is_single_node() {
         cluster_handle.hand_over_leases().await;
         // Stop remote writes first. Otherwise a write between the end of healing and the withdrawal
         // could depend on these drives.
@@ -796,18 +792,16 @@ impl BackgroundTasks {
     fn start(
         context: &StartupContext<'_>,
         schedules: MaintenanceConfigWatch,
-        started: &mut StartedNode,
+        started: &StartedNode,
         keyring: Arc<Keyring>,
     ) -> Self {
-        let follower = started.follower.take();
         let StartedNode {
             topology,
             cluster_state,
             store,
-            cluster_handle,
+            admin_client,
             ..
-        } = &*started;
-        let admin_client = cluster_handle.as_ref().map(NodeAdminClient::new);
+        } = started;
         let mut tasks = spawn_drive_monitors(started, context.control);
         let conditions = ClusterConditions::new(started, &context.metrics.demand);
         tasks.spawn(store.queue().run());
@@ -836,11 +830,7 @@ impl BackgroundTasks {
             admin_client.clone(),
             maintenance.watch_rebuilds(),
         ));
-        if let Some(follower) = follower {
-            let applied = watch::Sender::new(0);
-            tasks.spawn(follower.run(Arc::clone(cluster_state), Arc::clone(store), applied));
-        }
-        let usage = spawn_usage_tasks(started, admin_client, &mut tasks);
+        let usage = spawn_usage_tasks(started, &mut tasks);
         spawn_key_tasks(context.config, started, &keyring, runner, &mut tasks);
         let used = keyring.watch_used_keys();
         tasks.spawn(maintain_bootstrap_files(
@@ -902,35 +892,29 @@ fn spawn_drive_monitors(started: &StartedNode, control: &Arc<ServiceControl>) ->
 /// Starts the tasks that count bucket usage, and returns a receiver for their results.
 fn spawn_usage_tasks(
     started: &StartedNode,
-    admin_client: Option<NodeAdminClient>,
     tasks: &mut JoinSet<()>,
 ) -> watch::Receiver<UsageSnapshot> {
     let (usage_tx, usage) = watch::channel(UsageSnapshot::default());
-    if let Some(client) = admin_client.clone() {
-        tasks.spawn(bucket_usage::follow_leader(
-            Arc::clone(&started.cluster_state),
-            client,
-            usage_tx.clone(),
-        ));
-    }
+    tasks.spawn(bucket_usage::follow_leader(
+        Arc::clone(&started.cluster_state),
+        started.admin_client.clone(),
+        usage_tx.clone(),
+    ));
     tasks.spawn(bucket_usage::run_full_counts(Arc::clone(&started.topology)));
     tasks.spawn(bucket_usage::run_collector(
         Arc::clone(&started.cluster_state),
         Arc::clone(&started.topology),
         Arc::clone(&started.store),
-        admin_client,
+        started.admin_client.clone(),
         usage_tx,
     ));
     usage
 }
 
 /// Stops the cluster tasks and Raft, then flushes and closes the drives.
-async fn close(mut started: StartedNode) {
-    started.tasks.shutdown().await;
+async fn close(started: StartedNode) {
     started.store.flush_watermarks();
-    if let Some(cluster_handle) = started.cluster_handle {
-        cluster_handle.shutdown().await;
-    }
+    started.cluster_handle.shutdown().await;
     let topology = &started.topology;
     let drives = async {
         started.cluster_state.close().await;

@@ -4,12 +4,15 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fs;
 use std::path::Path;
+use std::sync::Arc;
 
-use drive::{Identity, Status};
+use drive::{Drive, Identity, Status};
 use server_config::{Config, load};
 
 use super::*;
 use crate::drive_handle::UNKNOWN_DRIVE_ID;
+use crate::offline_drive::OfflineDrive;
+use crate::topology::Topology;
 
 pub(crate) const DEPLOYMENT: DeploymentId = DeploymentId::from_bytes([7; 16]);
 

@@ -143,8 +143,11 @@ impl Topology {
         })
     }
 
-    /// Returns [`Self::addresses`] in the form that Raft uses.
+    /// Returns [`Self::addresses`] in the form that Raft uses. A single node has no address there.
     pub fn raft_nodes(&self) -> BTreeMap<u64, NodeConfig> {
+        if self.is_single_node() {
+            return [(self.node_id.as_u64(), NodeConfig::default())].into();
+        }
         let config = |(node, address): (NodeId, String)| (node.as_u64(), NodeConfig { address });
         self.addresses().into_iter().map(config).collect()
     }

@@ -144,7 +144,7 @@ impl ClusterAdmin {
         let active = drives.filter(|entry| entry.role == layout::DriveRole::Active);
         let mut facts = Facts {
             now_s: node.cluster_state.now().as_secs(),
-            is_cluster: node.admin_client.is_some(),
+            is_cluster: !node.topology.is_single_node(),
             drives: self.drive_facts(&view, &reports),
             shared_disks: shared_disks(&view.rows, &reports),
             shared_metadata_disks: shared_metadata_disks(&view.rows, &reports),

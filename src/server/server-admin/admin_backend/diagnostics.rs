@@ -143,15 +143,15 @@ async fn run_profilers(mode: ProfileRequest, admin: &ClusterAdmin) -> ByNode<Pro
         .addresses()
         .into_iter()
         .map(async |(target, address)| {
-            let results = match &node.admin_client {
-                Some(admin_client) if target != node.topology.node_id => {
-                    let request: pb::ProfileRequest = mode.to_proto();
-                    let response = admin_client
-                        .call_with_timeout(target, request, time + PROFILE_TIMEOUT_MARGIN)
-                        .await;
-                    response.map(|response| response.reports)
-                }
-                _ => node.profiler.run(mode).await,
+            let results = if target == node.topology.node_id {
+                node.profiler.run(mode).await
+            } else {
+                let request: pb::ProfileRequest = mode.to_proto();
+                let response = node
+                    .admin_client
+                    .call_with_timeout(target, request, time + PROFILE_TIMEOUT_MARGIN)
+                    .await;
+                response.map(|response| response.reports)
             };
             (address, results)
         });

@@ -120,13 +120,15 @@ async fn manage_on_nodes(
     let live = &live;
     let call = |(id, address): (NodeId, String)| async move {
         let request = node_backlog::to_request(op);
-        let response = match &node.admin_client {
-            _ if id == node.topology.node_id => node_backlog::execute(node, request).await.ok(),
-            Some(client) if live.contains_key(&id) => {
-                let response = client.call_with_timeout(id, request, BACKLOG_TIMEOUT);
-                response.await.and_then(from_document).ok()
-            }
-            _ => None,
+        let response = if id == node.topology.node_id {
+            node_backlog::execute(node, request).await.ok()
+        } else if live.contains_key(&id) {
+            let response = node
+                .admin_client
+                .call_with_timeout(id, request, BACKLOG_TIMEOUT);
+            response.await.and_then(from_document).ok()
+        } else {
+            None
         };
         (address, response)
     };

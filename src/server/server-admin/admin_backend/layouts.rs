@@ -61,7 +61,7 @@ pub(super) async fn handle(
                 DriveRole::Spare
             };
             // A single node restarts when it gains peers.
-            if node.admin_client.is_none()
+            if node.topology.is_single_node()
                 && request.endpoints.iter().any(|drive| drive.contains("://"))
             {
                 let checked = admin.updater.check_installed().await;
@@ -350,14 +350,13 @@ async fn fetch_reports(
 ) -> BTreeMap<NodeId, LayoutReport> {
     let node = &admin.node;
     let mut calls = Vec::new();
-    if let Some(client) = &node.admin_client {
-        for peer in client.live_peers().filter(|peer| is_selected(peer.node)) {
-            calls.push(async move {
-                let response = client.call_with_timeout(peer.node, FactsRequest {}, REPORT_TIMEOUT);
-                let facts: NodeFacts = response.await.and_then(from_document).ok()?;
-                Some((peer.node, facts.layout))
-            });
-        }
+    let client = &node.admin_client;
+    for peer in client.live_peers().filter(|peer| is_selected(peer.node)) {
+        calls.push(async move {
+            let response = client.call_with_timeout(peer.node, FactsRequest {}, REPORT_TIMEOUT);
+            let facts: NodeFacts = response.await.and_then(from_document).ok()?;
+            Some((peer.node, facts.layout))
+        });
     }
     let mut reports = BTreeMap::from_iter(join_all(calls).await.into_iter().flatten());
     reports.insert(node.topology.node_id, node.layout_report.lock().clone());

@@ -156,11 +156,10 @@ async fn distribute(
         activate: step == AdoptionStep::Activate,
     };
     let mut calls = Vec::new();
-    if let Some(client) = &node.admin_client {
-        for &peer in peers {
-            let call = client.call_with_timeout(peer, request.clone(), STORE_TIMEOUT);
-            calls.push(async move { (peer, call.await.map(drop)) });
-        }
+    let client = &node.admin_client;
+    for &peer in peers {
+        let call = client.call_with_timeout(peer, request.clone(), STORE_TIMEOUT);
+        calls.push(async move { (peer, call.await.map(drop)) });
     }
     let (local, mut results) = tokio::join!(update.store(&node.topology, step), join_all(calls));
     results.push((node.topology.node_id, local));

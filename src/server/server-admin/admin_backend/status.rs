@@ -63,7 +63,8 @@ impl ClusterAdmin {
     /// Returns the last reported status of each live node.
     pub(super) fn live_nodes(&self) -> BTreeMap<NodeId, NodeStatus> {
         let topology = &self.node.topology;
-        let Some(admin_client) = &self.node.admin_client else {
+        // A single node does not gossip.
+        if topology.is_single_node() {
             let status = NodeStatus {
                 version: release::VERSION.to_owned(),
                 ready: true,
@@ -78,8 +79,8 @@ impl ClusterAdmin {
                 ..NodeStatus::default()
             };
             return BTreeMap::from([(topology.node_id, status)]);
-        };
-        let members = admin_client.members().view().into_iter();
+        }
+        let members = self.node.admin_client.members().view().into_iter();
         let now_s = self.node.cluster_state.now().as_millis() / 1000;
         let with_uptime = |status: NodeStatus| NodeStatus {
             uptime_s: (status.started_s).map_or(status.uptime_s, |at| now_s.saturating_sub(at)),

@@ -33,9 +33,7 @@ pub(crate) fn send(len: usize) -> Result<Vec<u8>, String> {
 
 /// Returns the bytes per second received from each peer, by node ID.
 pub(crate) async fn receive(node: &LocalNode, time: Duration) -> NetworkTestResponse {
-    let Some(admin_client) = node.admin_client.as_ref() else {
-        return NetworkTestResponse::default();
-    };
+    let admin_client = &node.admin_client;
     let peers: Vec<NodeId> = admin_client
         .live_peers()
         .map(|member| member.node)

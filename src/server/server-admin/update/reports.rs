@@ -56,10 +56,10 @@ impl Updater {
     }
 
     pub(crate) fn leader(&self) -> Option<u64> {
-        match self.node.admin_client {
-            Some(_) => self.node.cluster_state.leader(),
-            None => Some(self.node.cluster_state.node()),
+        if self.node.topology.is_single_node() {
+            return Some(self.node.cluster_state.node());
         }
+        self.node.cluster_state.leader()
     }
 
     /// Returns the client addresses of all nodes, by ID.
@@ -83,8 +83,8 @@ impl Updater {
         let request = RolloutReportRequest {
             next_node: rollout.and_then(|rollout| rollout.next_node(leader)),
         };
-        let client = self.node.admin_client.as_ref();
-        let peers = client.into_iter().flat_map(|client| client.live_peers());
+        let client = &self.node.admin_client;
+        let peers = client.live_peers();
         let live: BTreeSet<u64> = peers
             .map(|peer| peer.node.as_u64())
             .chain([own_id])
@@ -92,7 +92,7 @@ impl Updater {
         let observe = |(id, address): (u64, String)| {
             let is_alive = live.contains(&id);
             async move {
-                let report = match client.filter(|_| id != own_id) {
+                let report = match (id != own_id).then_some(client) {
                     None => Some(self.report(request)),
                     Some(client) if is_alive => client
                         .call_with_timeout(NodeId::new(id), request, REPORT_TIMEOUT)
@@ -117,7 +117,7 @@ impl Updater {
             leader,
             nodes: nodes.into_iter().collect(),
             is_overdue: false,
-            layout_can_spare: client.is_some()
+            layout_can_spare: !self.node.topology.is_single_node()
                 && matches!(
                     self.node.node_risk(),
                     None | Some(NodeRisk::StoredParity(_))

@@ -47,7 +47,7 @@ impl Updater {
             RolloutAction::Update(source) => self.update(source, options).await?,
             RolloutAction::Rollback(source) => self.roll_back(source, options).await?,
             RolloutAction::Restart => self.start(Goal::Restart, options, None).await?,
-            RolloutAction::Drain(_) if self.node.admin_client.is_none() => {
+            RolloutAction::Drain(_) if self.node.topology.is_single_node() => {
                 return Err(S3Error::invalid_request(
                     "The only node of a deployment cannot be drained.",
                 ));
@@ -251,13 +251,8 @@ impl Updater {
         let cluster_state = &self.node.cluster_state;
         // This comes first, so that no rollback can start while the level rises.
         self.control(Control::Finalize).await?;
-        let levels = self
-            .node
-            .admin_client
-            .as_ref()
-            .map(|client| client.members().format_levels());
-        let raised =
-            cluster_state.raise_format_level(FormatLevel::NEWEST, levels.unwrap_or_default());
+        let levels = self.node.admin_client.members().format_levels();
+        let raised = cluster_state.raise_format_level(FormatLevel::NEWEST, levels);
         raised.await.map_err(|error| match &error {
             RaiseLevelError::Propose(error) => map_propose_error(error),
             RaiseLevelError::Unsupported(_) => {

@@ -199,11 +199,7 @@ impl Updater {
         let store = store.clone();
         let owned_version = version.to_owned();
         let partial = run_blocking(move || store.reserve(&owned_version, size)).await?;
-        let peers = self
-            .node
-            .admin_client
-            .iter()
-            .flat_map(|client| client.live_peers());
+        let peers = self.node.admin_client.live_peers();
         let sources: Vec<_> = [None]
             .into_iter()
             .chain(peers.map(|peer| Some(peer.node)))
@@ -253,8 +249,10 @@ impl Updater {
                 version: version.to_owned(),
                 offset,
             };
-            let chunk = match peer.zip(self.node.admin_client.as_ref()) {
-                Some((peer, client)) => client
+            let chunk = match peer {
+                Some(peer) => self
+                    .node
+                    .admin_client
                     .call(peer, request)
                     .await
                     .map(|response| response.data),

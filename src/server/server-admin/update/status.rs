@@ -99,7 +99,7 @@ impl Updater {
 
     /// Returns the effect of a restart, if the deployment cannot spare a node even when it is healthy.
     pub(crate) fn downtime_warning(&self) -> Option<String> {
-        if self.node.admin_client.is_none() {
+        if self.node.topology.is_single_node() {
             return Some(
                 "this deployment has a single node, so requests wait while it restarts".into(),
             );

@@ -191,17 +191,15 @@ fn add_group(totals: &mut BTreeMap<u64, UsageCounters>, usage: GroupUsage) {
 /// Sends a request to this node and to `nodes`.
 pub(super) async fn query_nodes(
     topology: &Topology,
-    admin_client: Option<&NodeAdminClient>,
+    admin_client: &NodeAdminClient,
     nodes: Vec<NodeId>,
     request: DriveUsageRequest,
 ) -> Responses {
     let mut calls = Vec::new();
     for node in nodes {
-        if let Some(client) = admin_client
-            && node != topology.node_id
-        {
+        if node != topology.node_id {
             let request = request.clone();
-            calls.push(async move { (node, client.call(node, request).await) });
+            calls.push(async move { (node, admin_client.call(node, request).await) });
         }
     }
     let (local, remote) = join(report_drive_usage(topology, request), join_all(calls)).await;
@@ -211,11 +209,11 @@ pub(super) async fn query_nodes(
 }
 
 /// Returns the other nodes that gossip reports as live.
-pub(super) fn live_peers(admin_client: Option<&NodeAdminClient>) -> Vec<NodeId> {
-    let peers = admin_client
-        .into_iter()
-        .flat_map(NodeAdminClient::live_peers);
-    peers.map(|member| member.node).collect()
+pub(super) fn live_peers(admin_client: &NodeAdminClient) -> Vec<NodeId> {
+    admin_client
+        .live_peers()
+        .map(|member| member.node)
+        .collect()
 }
 
 /// Clears the time that advances with every round, so that an idle store writes no checkpoints.
@@ -232,7 +230,7 @@ pub fn run_collector(
     cluster_state: Arc<ClusterState>,
     topology: Arc<Topology>,
     store: Arc<Store>,
-    admin_client: Option<NodeAdminClient>,
+    admin_client: NodeAdminClient,
     sender: watch::Sender<UsageSnapshot>,
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
@@ -249,14 +247,16 @@ pub fn run_collector(
             // Followers track this too, because they can become the leader during a move.
             history.update(served.get(&state.layout), Instant::now());
             // A read-only node has no leader to fetch from, and needs the parity of the objects.
-            if admin_client.is_none() || cluster_state.is_leader() || cluster_state.is_read_only() {
+            if topology.is_single_node()
+                || cluster_state.is_leader()
+                || cluster_state.is_read_only()
+            {
                 let buckets = state.buckets.values().map(|bucket| bucket.id().as_u64());
                 let mut buckets: Vec<u64> = buckets.collect();
                 buckets.sort_unstable();
                 pause += PAUSE_PER_BUCKET * u32::try_from(buckets.len()).unwrap_or(u32::MAX);
-                let client = admin_client.as_ref();
-                let query = |nodes, request| query_nodes(&topology, client, nodes, request);
-                let peers = live_peers(client);
+                let query = |nodes, request| query_nodes(&topology, &admin_client, nodes, request);
+                let peers = live_peers(&admin_client);
                 let scope = RoundScope {
                     buckets,
                     history: &history,

@@ -25,7 +25,7 @@ pub struct UnknownSlotUsage(u16);
 ///
 /// [`UnknownSlotUsage`] if no voting drive of some row responds.
 pub fn bytes_per_position<'a>(
-    admin_client: Option<&'a NodeAdminClient>,
+    admin_client: &'a NodeAdminClient,
     topology: &'a Topology,
     layout: &'a Layout,
 ) -> BoxFuture<'a, Result<Vec<u64>, UnknownSlotUsage>> {
