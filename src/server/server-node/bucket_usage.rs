@@ -6,7 +6,6 @@ mod drives;
 mod groups;
 mod metrics;
 mod slot_bytes;
-mod stored_parity;
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
@@ -22,7 +21,6 @@ use proto::admin::{BucketTotals, BucketUsageRequest, BucketUsageResponse};
 use s3_api::ScannedUsage;
 use serde::{Deserialize, Serialize};
 pub use slot_bytes::{UnknownSlotUsage, bytes_per_position};
-pub use stored_parity::{StoredParity, track_stored_parity};
 use support::tick;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -44,18 +42,18 @@ pub struct UsageSnapshot {
     pub counted_ms: u64,
     /// All writes before this time are included. It orders snapshots, and is `None` for a stored one.
     #[serde(skip)]
-    until: Option<Instant>,
+    pub(crate) until: Option<Instant>,
     /// By bucket ID: objects, versions, delete markers, bytes.
     buckets: Shared<BTreeMap<u64, [u64; 4]>>,
     /// By bucket ID. Only metrics need it, so it is not stored, and is empty until the first count.
     #[serde(skip)]
     distributions: Shared<BTreeMap<u64, ObjectDistribution>>,
     /// By bucket ID: bytes in the parts of open uploads.
-    parts: BTreeMap<u64, u64>,
+    pub(crate) parts: BTreeMap<u64, u64>,
     /// By bucket ID: overhead bytes and charged objects, as in [`UsageCounters`].
     charges: Shared<BTreeMap<u64, [u64; 2]>>,
     /// The lowest parity of any object version.
-    lowest_parity: Option<u32>,
+    pub(crate) lowest_parity: Option<u32>,
     /// The open multipart uploads in all buckets. Zero until the first count.
     #[serde(skip)]
     pub uploads: u64,

@@ -8,8 +8,6 @@ use futures_util::future::BoxFuture;
 use metrics_page::{Page, Scope, labels};
 use s3_types::S3Error;
 
-use crate::local_node::LocalNode;
-
 /// This node's part in the import.
 pub trait DriveImport: Send + Sync {
     /// Returns what this node knows, without the entries of the lists. Does no I/O.
@@ -26,36 +24,28 @@ pub trait DriveImport: Send + Sync {
     fn serve_peer(&self, request: Bytes) -> BoxFuture<'_, Result<Bytes, String>>;
 }
 
-impl LocalNode {
-    pub(crate) fn import_summary(&self) -> ImportStatus {
-        let import = self.import.get();
-        import.map(|import| import.summary()).unwrap_or_default()
+/// Writes the progress of the import. A deployment without one has no such metrics.
+pub(crate) fn write_metrics(status: &ImportStatus, page: &mut Page) {
+    if status.phase == ImportPhase::None || !page.covers(&[Scope::Node]) {
+        return;
     }
-
-    /// Writes the progress of the import. A deployment without one has no such metrics.
-    pub(crate) fn write_import_metrics(&self, page: &mut Page) {
-        let status = self.import_summary();
-        if status.phase == ImportPhase::None || !page.covers(&[Scope::Node]) {
-            return;
-        }
-        let mut phases = page.rows(ImportPhase::ALL, |phase| labels(&[("phase", phase.name())]));
-        let help = "1 if the import of MinIO's drives is in this phase.";
-        phases.gauge("sarsen_import_phase", help, |phase| *phase == status.phase);
-        let help = "1 if the import cannot advance.";
-        page.gauge("sarsen_import_blocked", help, status.blocker.is_some());
-        let help = "Versions, identities and settings that were not imported.";
-        page.gauge("sarsen_import_missing", help, status.missing.count);
-        let Some(progress) = &status.progress else {
-            return;
-        };
-        let versions = progress.versions_total.saturating_sub(progress.versions);
-        let help = "Versions and delete markers that the import has yet to copy.";
-        page.gauge("sarsen_import_remaining_versions", help, versions);
-        let bytes = progress.bytes_total.saturating_sub(progress.bytes);
-        let help = "Bytes that the import has yet to copy.";
-        page.gauge("sarsen_import_remaining_bytes", help, bytes);
-        let seconds = progress.eta_seconds;
-        let help = "Estimated time that the rest of the copy takes.";
-        page.gauge("sarsen_import_remaining_seconds", help, seconds);
-    }
+    let mut phases = page.rows(ImportPhase::ALL, |phase| labels(&[("phase", phase.name())]));
+    let help = "1 if the import of MinIO's drives is in this phase.";
+    phases.gauge("sarsen_import_phase", help, |phase| *phase == status.phase);
+    let help = "1 if the import cannot advance.";
+    page.gauge("sarsen_import_blocked", help, status.blocker.is_some());
+    let help = "Versions, identities and settings that were not imported.";
+    page.gauge("sarsen_import_missing", help, status.missing.count);
+    let Some(progress) = &status.progress else {
+        return;
+    };
+    let versions = progress.versions_total.saturating_sub(progress.versions);
+    let help = "Versions and delete markers that the import has yet to copy.";
+    page.gauge("sarsen_import_remaining_versions", help, versions);
+    let bytes = progress.bytes_total.saturating_sub(progress.bytes);
+    let help = "Bytes that the import has yet to copy.";
+    page.gauge("sarsen_import_remaining_bytes", help, bytes);
+    let seconds = progress.eta_seconds;
+    let help = "Estimated time that the rest of the copy takes.";
+    page.gauge("sarsen_import_remaining_seconds", help, seconds);
 }

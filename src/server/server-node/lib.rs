@@ -47,4 +47,5 @@ pub mod s3_service;
 pub mod secret_report;
 pub mod startup;
 pub mod status_log;
+pub mod stored_parity;
 pub mod streaming;

@@ -4,7 +4,9 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use admin_types::advisor::Check;
+use admin_types::import::ImportStatus;
 use cluster_state::{ClusterState, Credential};
+use health::NodeReport;
 use iam::Iam;
 use kms::Keyring;
 use maintenance::MaintenanceStats;
@@ -17,14 +19,29 @@ use server_host::shutdown::ServiceControl;
 use server_http::tls::Certificates;
 use store::Store;
 use tokio::sync::watch;
+use tokio::time::Instant;
 
-use crate::bucket_usage::{StoredParity, UsageSnapshot};
+use crate::bucket_usage::UsageSnapshot;
 use crate::heal_jobs::HealJobs;
 use crate::import::DriveImport;
 use crate::metrics_history::SampleBuffer;
 use crate::node_admin_client::NodeAdminClient;
-use crate::node_health::ReportCache;
 use crate::streaming::EventSources;
+
+/// This node's last report, and when it was built.
+#[derive(Default)]
+pub struct ReportCache(pub(crate) Mutex<Option<(Instant, NodeReport)>>);
+
+/// The last reading of the parts on this node's drives. `None` before the first.
+#[derive(Default)]
+pub struct StoredParity(pub(crate) Mutex<Option<PartsReading>>);
+
+#[derive(Clone, Copy)]
+pub(crate) struct PartsReading {
+    /// The end of the count that named the buckets with parts.
+    pub(crate) counted_until: Instant,
+    pub(crate) lowest: Option<usize>,
+}
 
 /// The outcome of applying this node's setup file.
 pub struct SetupStatus {
@@ -111,6 +128,11 @@ pub struct LocalNode {
 }
 
 impl LocalNode {
+    pub(crate) fn import_summary(&self) -> ImportStatus {
+        let import = self.import.get();
+        import.map(|import| import.summary()).unwrap_or_default()
+    }
+
     /// Returns the current rows, drives and storage classes.
     pub fn layout_view(&self) -> LayoutView {
         self.topology

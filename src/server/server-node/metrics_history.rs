@@ -2,20 +2,13 @@
 
 use std::array;
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::atomic::Ordering;
 use std::time::Instant;
 
 use admin_types::history::MetricsSample;
 use parking_lot::Mutex;
-use prometheus::IntCounterVec;
-use prometheus::core::Collector;
-use server_host::process_stats::ProcessStats;
-use server_http::counters::Metrics;
-
-use crate::drive_readings::DriveReading;
 
 /// Values in the order of [`MetricsSample::NAMES`].
-type Values = [f64; MetricsSample::NAMES.len()];
+pub(crate) type Values = [f64; MetricsSample::NAMES.len()];
 
 /// How many of the first values are counters. The others are gauges.
 const COUNTERS: usize = 10;
@@ -24,58 +17,8 @@ const SAMPLES_MAX: usize = (MetricsSample::RETENTION_SECS / MetricsSample::INTER
 
 /// The values of the counters and gauges at one moment.
 pub(crate) struct MetricsReading {
-    taken_at: Instant,
-    values: Values,
-}
-
-impl MetricsReading {
-    /// Reads the request counters, the process statistics and the local `drives`. `peers` is the
-    /// traffic with other nodes.
-    pub(crate) fn take(metrics: &Metrics, drives: &[DriveReading], peers: rpc::Traffic) -> Self {
-        let mut requests = 0;
-        let mut ttfb_secs = 0.0;
-        for metric in metrics
-            .ttfb
-            .collect()
-            .iter()
-            .flat_map(|family| family.get_metric())
-        {
-            requests += metric.get_histogram().get_sample_count();
-            ttfb_secs += metric.get_histogram().get_sample_sum();
-        }
-        let total = |counters: &IntCounterVec| {
-            let families = counters.collect();
-            let all = families.iter().flat_map(|family| family.get_metric());
-            all.fold(0.0, |sum, metric| sum + metric.get_counter().get_value())
-        };
-        let sum = |value: fn(&DriveReading) -> u64| drives.iter().map(value).sum::<u64>() as f64;
-        let process = ProcessStats::current();
-        Self {
-            taken_at: Instant::now(),
-            values: [
-                requests as f64,
-                ttfb_secs * 1000.0,
-                total(&metrics.client_errors),
-                total(&metrics.server_errors),
-                metrics.received.get() as f64,
-                metrics.sent.get() as f64,
-                process.cpu_seconds,
-                peers.received_bytes as f64,
-                peers.sent_bytes as f64,
-                metrics.not_implemented.load(Ordering::Relaxed) as f64,
-                process.resident_bytes as f64,
-                sum(DriveReading::used_bytes),
-                sum(|drive| drive.total_bytes),
-                sum(|drive| drive.is_online.into()),
-                sum(|drive| drive.stats.read_latency.as_micros() as u64) / 1000.0,
-                sum(|drive| (!drive.stats.read_latency.is_zero()).into()),
-                sum(|drive| drive.stats.write_latency.as_micros() as u64) / 1000.0,
-                sum(|drive| (!drive.stats.write_latency.is_zero()).into()),
-                metrics.in_flight.get() as f64,
-                metrics.admission.waiting_requests() as f64,
-            ],
-        }
-    }
+    pub(crate) taken_at: Instant,
+    pub(crate) values: Values,
 }
 
 /// A ring buffer of samples, each with its start in Unix seconds.

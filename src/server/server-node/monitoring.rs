@@ -48,7 +48,7 @@ impl MonitoredNode for LocalNode {
         root_credential::write_metrics(page, self);
         self.write_drive_metrics(page);
         self.write_heal_metrics(page);
-        self.write_import_metrics(page);
+        crate::import::write_metrics(&self.import_summary(), page);
         self.write_peer_metrics(page);
         self.write_field_metrics(page);
     }

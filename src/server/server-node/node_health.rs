@@ -13,7 +13,6 @@ use layout::DriveRole;
 use membership::{Member, NodeStatus};
 use node_drives::drive_handle::DriveHandle;
 use node_drives::topology::LayoutView;
-use parking_lot::Mutex;
 use placement::ConfiguredParity;
 use proto::Method;
 use proto::admin::{CanSpareRequest, Request, RolloutReportRequest};
@@ -30,10 +29,6 @@ const PEER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The longest that a stopping node waits for healing.
 const SHUTDOWN_HEAL_TIMEOUT: Duration = Duration::from_secs(10);
 const HEAL_POLL_INTERVAL: Duration = Duration::from_millis(100);
-
-/// This node's last report, and when it was built.
-#[derive(Default)]
-pub struct ReportCache(Mutex<Option<(Instant, NodeReport)>>);
 
 /// Returns the report of a peer. For one that publishes none, derives it from the rest of its
 /// status, which shows neither the parity of its parts nor whether it is frozen.

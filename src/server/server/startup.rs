@@ -591,7 +591,7 @@ fn build_node(
     publisher
         .node
         .get_or_init(|| Arc::<LocalNode>::downgrade(&node));
-    let parity_tracker = bucket_usage::track_stored_parity(Arc::clone(&node));
+    let parity_tracker = server_node::stored_parity::track_stored_parity(Arc::clone(&node));
     background.tasks.spawn(parity_tracker);
     background.tasks.spawn({
         let node = Arc::clone(&node);

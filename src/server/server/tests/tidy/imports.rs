@@ -8,13 +8,14 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use crate::source::{Source, block, production, test_modules};
 
 /// The crates whose top-level modules must not form an import cycle.
-const ACYCLIC_CRATES: [&str; 9] = [
+const ACYCLIC_CRATES: [&str; 10] = [
     "storage/store",
     "api/admin-api",
     "api/s3-api",
     "server/server-host",
     "server/node-drives",
     "server/node-join",
+    "server/server-node",
     "server/server-http",
     "server/server-telemetry",
     "server/server-admin",

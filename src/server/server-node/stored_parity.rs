@@ -11,28 +11,16 @@ use drive::{Drive, KeySpace, Namespaced, RecordKey, Scan, VersionSelector};
 use futures_util::future::BoxFuture;
 use node_drives::committed_parities::parity_of;
 use node_drives::drive_handle::is_online;
-use parking_lot::Mutex;
 use support::tick;
 use tokio::time::{Instant, sleep};
 use types::{BucketId, Epoch};
 
-use crate::local_node::LocalNode;
+use crate::local_node::{LocalNode, PartsReading};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The pause after reading the parts is at least this multiple of the time that it took.
 const PAUSE_PER_READ_TIME: u32 = 50;
 const PARTS_PER_PAGE: usize = 1000;
-
-/// The last reading of the parts on this node's drives. `None` before the first.
-#[derive(Default)]
-pub struct StoredParity(Mutex<Option<PartsReading>>);
-
-#[derive(Clone, Copy)]
-struct PartsReading {
-    /// The end of the count that named the buckets with parts.
-    counted_until: Instant,
-    lowest: Option<usize>,
-}
 
 impl LocalNode {
     /// Returns the lowest known parity, and whether it covers everything on this node's drives.
