@@ -7,7 +7,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use drive::{Drive, KeySpace, Namespaced, RecordKey, Scan, VersionSelector};
+use drive::{Drive, KeySpace, Qualify, RecordKey, Scan, Unqualify, VersionSelector};
 use futures_util::future::BoxFuture;
 use node_drives::committed_parities::parity_of;
 use node_drives::drive_handle::is_online;
@@ -57,11 +57,10 @@ impl LocalNode {
             .local_handles()
             .filter(|handle| is_online(handle))
         {
-            let view = |id: &u16| Namespaced::new(Arc::clone(handle) as Arc<dyn Drive>, *id);
-            drives.extend(namespaces.iter().map(view));
+            drives.extend(namespaces.iter().map(|id| (Arc::clone(handle), *id)));
         }
         let mut lowest = None;
-        for drive in &drives {
+        for (drive, namespace) in &drives {
             for bucket in buckets {
                 let prefix = RecordKey::prefix(BucketId::from_u64(*bucket), KeySpace::Parts, "");
                 let mut next = Some(prefix.clone());
@@ -74,10 +73,10 @@ impl LocalNode {
                         max_records: PARTS_PER_PAGE,
                         membership: Epoch::default(),
                     };
-                    let page = drive.scan(scan).await?;
+                    let page = drive.scan(scan.qualify(*namespace)?).await?;
                     let headers = page.records.iter().map(|record| &record.header);
                     lowest = headers.filter_map(parity_of).chain(lowest).min();
-                    next = page.next;
+                    next = page.unqualify(*namespace).next;
                 }
             }
         }

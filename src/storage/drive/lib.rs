@@ -41,7 +41,7 @@ mod heal_watermarks;
 mod index;
 #[cfg(any(test, feature = "memory"))]
 mod memory;
-mod namespaced;
+mod namespace;
 mod os_error;
 mod queue_entry;
 mod record_key;
@@ -75,7 +75,7 @@ pub use format_level::{FormatLevel, TooNew, TooOld};
 pub use heal_watermarks::HealWatermarks;
 #[cfg(any(test, feature = "memory"))]
 pub use memory::{Fault, MemoryDrive};
-pub use namespaced::Namespaced;
+pub use namespace::{Qualify, Unqualify};
 pub use queue_entry::{
     ChangeId, QueueEntry, QueueEntryId, QueueEntryKind, QueuePage, QueueRead, QueueScan, QueueWrite,
 };

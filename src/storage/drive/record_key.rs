@@ -30,7 +30,7 @@ impl KeySpace {
 /// namespace (1) ‖ bucket ID (7) ‖ space (1) ‖ key ‖ 0x00 [‖ upload (16) [‖ part (2)]]
 /// ```
 ///
-/// Integers are big endian. The namespace is 0 until [`crate::Namespaced`] sets it.
+/// Integers are big endian. The namespace is 0 until [`crate::Qualify`] sets it.
 ///
 /// Object keys contain no NUL, so no record key is a prefix of another. The index key of a record
 /// appends `!created_seq` and `!seq` (16 bytes each), so the newest record sorts first.

@@ -49,7 +49,7 @@
 //! until a queue write removes them.
 //!
 //! **Namespaces.** Slots that differ only in their namespace share nothing. Every check also holds
-//! through [`crate::Namespaced`].
+//! for [qualified](crate::Qualify) requests.
 //!
 //! **Crashes.** Acknowledged records, files, fences, metadata KV writes and removals survive. An
 //! unacknowledged write survives either completely or not at all.
@@ -58,6 +58,7 @@ mod durability;
 mod files;
 mod fixture;
 mod lockstep;
+pub(crate) mod namespace_view;
 pub(crate) mod namespaces;
 mod queue;
 mod records;

@@ -5,7 +5,9 @@
 mod absence_proof;
 pub(crate) mod backlog;
 pub(crate) mod bucket_state;
+pub(crate) mod change_log;
 pub(crate) mod downloads;
+pub(crate) mod drives;
 mod extra_parity;
 pub(crate) mod fences;
 pub(crate) mod file_check;
@@ -232,7 +234,7 @@ impl ErasureSet {
     pub(crate) fn record_log_position(&self, drive_index: usize, fence: Epoch, position: u64) {
         self.rows.with_row(self.slot, |row| {
             if row.fence <= fence {
-                row.members[drive_index].drive.record_log_position(position);
+                row.members[drive_index].record_log_position(position);
             }
         });
     }

@@ -23,8 +23,8 @@ use types::{Epoch, SequenceNumber, Slot, SlotMask};
 use crate::error::Error;
 use crate::queue::drives::BODIES_PER_REQUEST;
 use crate::record::location::slot_of_record;
+use crate::set::change_log::{ChangeLog, KeyChanges};
 use crate::set::fences::fence_request;
-use crate::set::gate::{ChangeLog, KeyChanges};
 use crate::set::member::Member;
 use crate::set::namespace::Namespace;
 use crate::transfer::index::{
@@ -117,7 +117,7 @@ pub struct Transfer {
 
 impl Drop for Transfer {
     fn drop(&mut self) {
-        *self.source.drive.changes.lock() = ChangeLog::default();
+        *self.source.shared.changes.lock() = ChangeLog::default();
     }
 }
 
@@ -130,7 +130,7 @@ impl Transfer {
     ) -> Self {
         let source = namespace.member(source);
         let slots = routes.keys().copied().collect();
-        *source.drive.changes.lock() = ChangeLog::new(namespace.id, slots);
+        *source.shared.changes.lock() = ChangeLog::new(namespace.id, slots);
         Self {
             namespace: Arc::clone(namespace),
             kind,
@@ -178,7 +178,7 @@ impl Transfer {
                 .for_each(|route| route.fence = fence);
             self.for_each_slot(|ends| Box::pin(ends.raise_fences()))
                 .await;
-            let (changes, overflowed) = self.source.drive.changes.lock().take(slots, fence);
+            let (changes, overflowed) = self.source.shared.changes.lock().take(slots, fence);
             self.changes = changes;
             let slots = std::mem::take(&mut self.uncompared).or(overflowed);
             let mut by_target = BTreeMap::<u16, SlotMask>::new();
@@ -191,15 +191,12 @@ impl Transfer {
             }
             let source = self
                 .source
-                .drive
                 .unchecked(self.namespace.id)
                 .ok()
                 .filter(|_| !by_target.is_empty());
             let read_target = |(target, slots)| {
-                (
-                    target,
-                    IndexReader::new(&self.namespace.member(target).as_drive(), slots, &[]),
-                )
+                let drive: Arc<dyn Drive> = self.namespace.member(target);
+                (target, IndexReader::new(&drive, slots, &[]))
             };
             self.comparison = source.map(|source| Comparison {
                 slots,
@@ -252,7 +249,7 @@ impl Transfer {
                 self.for_each_slot(|ends| Box::pin(ends.mirror_queue()))
                     .await;
             }
-            if self.kind == TransferKind::Merge && self.source.drive.awaits_admission() {
+            if self.kind == TransferKind::Merge && self.source.awaits_admission() {
                 // The cluster state would record an intact source as merged.
                 self.fail(|_, _| true, &"the drive has lost data");
             }
@@ -367,9 +364,9 @@ impl Transfer {
             epoch: route.fence,
         };
         Ok(SlotEnds {
-            source: self.source.drive.unchecked(self.namespace.id)?,
+            source: self.source.unchecked(self.namespace.id)?,
             source_fence,
-            target: self.namespace.member(route.target).as_drive(),
+            target: self.namespace.member(route.target),
             fence,
         })
     }

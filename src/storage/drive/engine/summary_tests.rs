@@ -17,7 +17,7 @@ use crate::api::{
 use crate::encryption::tests::secret;
 use crate::files::TempDir;
 use crate::heal_watermarks::HealWatermarks;
-use crate::namespaced::Namespaced;
+use crate::suite::namespace_view::NamespaceView;
 
 /// The number of entries that a page may omit. Counting pages thus counts the entries read.
 const OMITTED_PER_PAGE: usize = 100;
@@ -229,7 +229,7 @@ fn drive_reports_no_watermarks_while_rebuilding_or_without_its_files() {
 fn summary_covers_each_namespace_separately() {
     let dir = formatted_dir();
     let view = |drive: &Arc<LocalDrive>, namespace| {
-        Namespaced::new(Arc::<LocalDrive>::clone(drive), namespace)
+        NamespaceView(Arc::<LocalDrive>::clone(drive), namespace)
     };
     let drive = Arc::new(open(dir.path()));
     put_inline(&view(&drive, 1), 500);

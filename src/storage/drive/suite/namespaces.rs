@@ -8,10 +8,10 @@ use super::fixture::{
     EPOCH, Harness, RecordBuilder, SLOT, bucket, data, fence, object, object_key, prefix_scan,
     seq_at, watermark,
 };
+use super::namespace_view::NamespaceView;
 use super::{DriveFactory, queue};
 use crate::api::{Drive, Error, Scan, VersionSelector, WatermarkUpdate};
 use crate::heal_watermarks::HealWatermarks;
-use crate::namespaced::Namespaced;
 use crate::queue_entry::QueueWrite;
 use crate::record_key::RecordKey;
 
@@ -41,7 +41,7 @@ impl<F: DriveFactory> DriveFactory for NamespacedFactory<'_, F> {
 }
 
 fn view(drive: &Arc<dyn Drive>, namespace: u16) -> Harness {
-    Harness::new(Arc::new(Namespaced::new(Arc::clone(drive), namespace)))
+    Harness::new(Arc::new(NamespaceView(Arc::clone(drive), namespace)))
 }
 
 fn unbounded_scan() -> Scan {

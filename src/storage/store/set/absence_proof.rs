@@ -2,12 +2,10 @@
 //! rule 3c, recovery read).
 
 use drive::{Drive, Fence, FormatLevel, Status};
-use layout::Admission;
 use quorum::{AbsenceProof, Sources};
 use types::Epoch;
 
 use crate::set::ErasureSet;
-use crate::set::gate::GatedDrive;
 
 impl ErasureSet {
     /// Returns what a position's response to a read with this fence proves, if it is not a vote.
@@ -19,8 +17,8 @@ impl ErasureSet {
             return AbsenceProof::NONE;
         };
         let row = self.row();
-        let drive = &row.members[drive_index].drive;
-        let admission = *drive.admission.lock();
+        let drive = &row.members[drive_index];
+        let admission = drive.admission();
         // A response to an outdated request may precede a merge, or come from an earlier drive.
         if row.status(drive_index) != Status::Rebuilding
             || row.fence.max(Epoch::from_u64(admission.epoch)) > fence.epoch
@@ -41,7 +39,7 @@ impl ErasureSet {
             .sources
             .iter()
             .try_fold(Epoch::default(), |all, source| {
-                Some(all.max(self.member(*source).drive.intact_since()?))
+                Some(all.max(self.member(*source).intact_since()?))
             });
         let sources = match intact_since {
             Some(since) if handover.is_merged => Sources::Merged(since),
@@ -49,28 +47,5 @@ impl ErasureSet {
             _ => Sources::Gone,
         };
         AbsenceProof::moved(admitted, handover.since, sources)
-    }
-}
-
-impl GatedDrive {
-    /// Records the drive's admission, unless a later one is known.
-    pub(crate) fn set_admission(&self, admission: Admission) {
-        let mut known = self.admission.lock();
-        if admission.epoch >= known.epoch {
-            *known = admission;
-        }
-    }
-
-    /// Returns whether the drive has lost data that no admission covers yet.
-    pub(crate) fn awaits_admission(&self) -> bool {
-        self.status() == Status::Rebuilding && self.admission.lock().in_quorum
-    }
-
-    /// Returns the epoch since which the drive has lost no data. A rebuilding drive has none, since
-    /// a further loss would not change its status.
-    fn intact_since(&self) -> Option<Epoch> {
-        let admission = *self.admission.lock();
-        (admission.in_quorum && self.status() != Status::Rebuilding)
-            .then_some(Epoch::from_u64(admission.epoch))
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use drive::{Drive, Fence, InlineFrames, RecordKey, RecordsRequest, VersionSelector};
+use drive::{Drive, Fence, InlineFrames, Qualify, RecordKey, RecordsRequest, VersionSelector};
 use futures_util::future::join_all;
 use quorum::DriveMask;
 use types::{BucketId, Epoch, ObjectKey, SequenceNumber, Slot, SlotMask};
@@ -59,15 +59,20 @@ pub(crate) async fn raise_fences(
     raised
 }
 
-/// Raises the fences of all slots on a drive to at least `epoch`.
+/// Raises the fences of all slots in one namespace of a whole drive to at least `epoch`.
 pub(crate) async fn raise_drive_fences(
     drive: &dyn Drive,
+    namespace: u16,
     epoch: Epoch,
 ) -> Result<(), drive::Error> {
     let slots: Vec<Slot> = (0..Slot::COUNT).map(Slot::new).collect();
     for batch in slots.chunks(FENCE_CONCURRENCY) {
-        let raise = |slot: &Slot| drive.read_records(fence_request(Fence { slot: *slot, epoch }));
-        for response in join_all(batch.iter().map(raise)).await {
+        let request = |slot: &Slot| fence_request(Fence { slot: *slot, epoch }).qualify(namespace);
+        let requests = batch.iter().map(request).collect::<Result<Vec<_>, _>>()?;
+        let responses = requests
+            .into_iter()
+            .map(|request| drive.read_records(request));
+        for response in join_all(responses).await {
             match response {
                 Ok(_) | Err(drive::Error::Fenced { .. }) => {}
                 Err(error) => return Err(error),

@@ -19,9 +19,9 @@ use crate::encoding::parallel::HandoffBudget;
 use crate::record::data_ids::DataIdGenerator;
 use crate::set::backlog::Backlog;
 use crate::set::downloads::Downloads;
+use crate::set::drives::Drives;
 use crate::set::extra_parity::ExtraParity;
 use crate::set::file_check::FullFileCheck;
-use crate::set::gate::Drives;
 use crate::set::heal_queue::HealQueue;
 use crate::set::hedge::HedgeTimer;
 use crate::set::leaseholder::{LastIssued, Lease, Leaseholder};
@@ -153,7 +153,7 @@ impl Namespace {
         background_commits: CommitSender,
     ) -> Self {
         let (deployment, id) = (shared.deployment, layout.namespace);
-        let member = |number| Arc::new(Member::new(shared.drives.get(number), id));
+        let member = |number| Arc::new(shared.drives.get(number).in_namespace(id));
         let members = Vec::from_iter((0..).take(layout.drives.len()).map(member));
         let classes = layout.classes(parity);
         let partitions = usize::from(layout.partitions);
@@ -274,7 +274,7 @@ impl Namespace {
         let mut members = self.members.lock();
         let new = (0..=number).skip(members.len());
         members
-            .extend(new.map(|number| Arc::new(Member::new(self.all_drives.get(number), self.id))));
+            .extend(new.map(|number| Arc::new(self.all_drives.get(number).in_namespace(self.id))));
         Arc::clone(&members[usize::from(number)])
     }
 
@@ -350,7 +350,7 @@ impl Namespace {
             // The drives that store a block's positions are spread over the list, and so over nodes.
             let peers = blocks[(index + index / PEERS_PER_DRIVE) % blocks.len()].iter();
             let peer_positions = peers
-                .map(|peer| (peer.member.number, peer.member.drive.known_log_position()))
+                .map(|peer| (peer.member.number, peer.member.known_log_position()))
                 .collect();
             holder.member.mark_committed(WatermarkUpdate {
                 watermarks,

@@ -13,8 +13,7 @@ use drive::{
 use layout::PositionState;
 use types::{DataId, Epoch, Slot};
 
-use crate::set::gate::FailingReader;
-use crate::set::member::Member;
+use crate::set::member::{FailingReader, Member};
 use crate::set::rows::{Rows, VACANT};
 
 /// One drive of an erasure set. The methods are those of [`Drive`] that concern a single slot.

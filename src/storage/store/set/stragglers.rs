@@ -217,8 +217,8 @@ mod tests {
     const MS: Duration = Duration::from_millis(1);
 
     fn new_stragglers(count: u16) -> Stragglers {
-        let drives = crate::set::gate::Drives::default();
-        let new_drive = |number| Arc::new(Member::new(drives.get(number), 0));
+        let drives = crate::set::drives::Drives::default();
+        let new_drive = |number| Arc::new(drives.get(number).in_namespace(0));
         Stragglers::new((0..count).map(new_drive).collect())
     }
 

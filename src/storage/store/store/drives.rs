@@ -7,8 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drive::{
-    Drive, DriveRecord, InlineFrames, MetaWrite, Namespaced, RecordKey, RecordsRequest, Status,
-    VersionSelector,
+    Drive, DriveRecord, InlineFrames, MetaWrite, RecordKey, RecordsRequest, Status, VersionSelector,
 };
 use futures_util::future::{BoxFuture, join_all};
 
@@ -193,11 +192,7 @@ impl Store {
     ) -> BoxFuture<'_, Result<(), drive::Error>> {
         Box::pin(async move {
             for namespace in self.namespaces.all() {
-                raise_drive_fences(
-                    &Namespaced::new(Arc::clone(&drive), namespace.id),
-                    membership,
-                )
-                .await?;
+                raise_drive_fences(drive.as_ref(), namespace.id, membership).await?;
             }
             Ok(())
         })

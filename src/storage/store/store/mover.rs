@@ -15,7 +15,7 @@ use tokio::time::timeout;
 use types::{Epoch, Slot, SlotMask};
 
 use crate::heal::rebuild::verified_positions;
-use crate::set::gate::Drives;
+use crate::set::drives::Drives;
 use crate::set::namespace::Namespace;
 use crate::transfer::purge::Purge;
 use crate::transfer::{Route, Transfer, TransferKind};
@@ -177,13 +177,16 @@ impl Mover {
     /// The value is not persisted. It is 0 until this process completes a purge.
     pub fn purged_admission(&self, drive: u16) -> u64 {
         let drive = self.drives.get(drive);
-        drive.purged_admission.load(Ordering::Acquire)
+        drive.shared.purged_admission.load(Ordering::Acquire)
     }
 
     /// Sets the [`Self::purged_admission`] of a local drive.
     pub fn set_purged_admission(&self, drive: u16, epoch: u64) {
         let drive = self.drives.get(drive);
-        drive.purged_admission.store(epoch, Ordering::Release);
+        drive
+            .shared
+            .purged_admission
+            .store(epoch, Ordering::Release);
     }
 
     /// Returns this node's positions whose rebuild is complete, each with whether its slot has a

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drive::{
-    Drive, Fault, Identity, InlineFrames, MemoryDrive, Namespaced, RecordKey, RecordsRequest,
+    Drive, Fault, Identity, InlineFrames, MemoryDrive, Qualify, RecordKey, RecordsRequest,
     VersionSelector,
 };
 use futures_util::StreamExt;
@@ -378,7 +378,6 @@ pub(crate) async fn headers_in(
     namespace: u16,
     name: &str,
 ) -> Vec<RecordHeader> {
-    let drive = Namespaced::new(Arc::new(drive.clone()), namespace);
     let request = RecordsRequest {
         raise_fence: None,
         slot: slot_of(name),
@@ -387,6 +386,7 @@ pub(crate) async fn headers_in(
         frames: InlineFrames::All,
         membership: Epoch::default(),
     };
+    let request = request.qualify(namespace).unwrap();
     let records = drive.read_records(request).await.unwrap();
     records.iter().map(|record| record.header).collect()
 }
