@@ -58,6 +58,9 @@ impl Drive for RemoteTestDrive {
     fn identity(&self) -> Identity {
         self.remote.identity()
     }
+    fn endpoint(&self) -> String {
+        String::new()
+    }
     fn status(&self) -> Status {
         self.remote.status()
     }
@@ -96,6 +99,9 @@ impl Drive for RemoteTestDrive {
     fn stage(&self, request: StageRequest) -> DriveFuture<Box<dyn ShardStager>> {
         self.owners.lock().push(IoOwner::current());
         self.remote.stage(request)
+    }
+    fn stage_copy(&self, _: StageRequest, _: drive::ShardCopy) -> DriveFuture<drive::StagedShard> {
+        Box::pin(std::future::ready(Err(drive::UNSUPPORTED)))
     }
     fn unstage(&self, data: DataId) -> DriveFuture<()> {
         self.remote.unstage(data)

@@ -60,6 +60,10 @@ impl Drive for OfflineDrive {
         self.identity.clone()
     }
 
+    fn endpoint(&self) -> String {
+        String::new()
+    }
+
     fn status(&self) -> Status {
         Status::Offline(Arc::clone(&self.reason))
     }
@@ -74,6 +78,10 @@ impl Drive for OfflineDrive {
 
     fn scan(&self, _scan: Scan) -> DriveFuture<ScanPage> {
         self.fail()
+    }
+
+    fn scan_above(&self, scan: Scan, _: Arc<drive::HealWatermarks>) -> DriveFuture<ScanPage> {
+        self.scan(scan)
     }
 
     fn heal_watermarks(&self) -> DriveFuture<drive::HealWatermarks> {
@@ -100,6 +108,14 @@ impl Drive for OfflineDrive {
 
     fn stage(&self, _request: StageRequest) -> DriveFuture<Box<dyn ShardStager>> {
         self.fail()
+    }
+
+    fn stage_copy(&self, _: StageRequest, _: drive::ShardCopy) -> DriveFuture<drive::StagedShard> {
+        Box::pin(std::future::ready(Err(drive::UNSUPPORTED)))
+    }
+
+    fn unstage(&self, _: DataId) -> DriveFuture<()> {
+        Box::pin(std::future::ready(Ok(())))
     }
 
     fn read_shards(&self, _files: Arc<[DataId]>) -> Box<dyn ShardReader> {

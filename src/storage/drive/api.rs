@@ -483,14 +483,14 @@ pub struct MetaWrite {
 pub const UNSUPPORTED: Error = Error::Io(std::io::ErrorKind::Unsupported);
 
 /// One drive of an erasure set.
+///
+/// No method has a default, so that a wrapper cannot omit one.
 pub trait Drive: Send + Sync {
     /// Returns the drive's current identity.
     fn identity(&self) -> Identity;
     /// Returns the drive's location for messages: its path, preceded by `HOST:PORT` if it is on
     /// another node. An implementation omits the parts that it does not know.
-    fn endpoint(&self) -> String {
-        String::new()
-    }
+    fn endpoint(&self) -> String;
     /// Returns the drive's status without performing I/O.
     fn status(&self) -> Status;
     /// Makes a record durable, then visible. Committing the same record again succeeds.
@@ -514,14 +514,10 @@ pub trait Drive: Send + Sync {
     fn scan(&self, scan: Scan) -> DriveFuture<ScanPage>;
     /// Like [`Self::scan`] of whole histories, but may omit the slots that have no
     /// watermark in `marks`, and the records that a watermark covers unless they are incomplete.
-    fn scan_above(&self, scan: Scan, _marks: Arc<HealWatermarks>) -> DriveFuture<ScanPage> {
-        self.scan(scan)
-    }
+    fn scan_above(&self, scan: Scan, marks: Arc<HealWatermarks>) -> DriveFuture<ScanPage>;
     /// Returns the heal watermarks that the drive has received. It returns none if it may have lost
     /// records or files that they cover.
-    fn heal_watermarks(&self) -> DriveFuture<HealWatermarks> {
-        Box::pin(std::future::ready(Ok(HealWatermarks::default())))
-    }
+    fn heal_watermarks(&self) -> DriveFuture<HealWatermarks>;
     /// Applies commit watermarks, which lets the drive drop superseded records. The update becomes
     /// durable with a later batch, so a crash can lose it.
     fn mark_committed(&self, update: WatermarkUpdate);
@@ -534,18 +530,12 @@ pub trait Drive: Send + Sync {
     ///
     /// [`Error::Fenced`] if the stored fence is higher, and other variants if the drive cannot
     /// write.
-    fn write_queue(&self, _write: QueueWrite) -> DriveFuture<()> {
-        Box::pin(std::future::ready(Err(UNSUPPORTED)))
-    }
+    fn write_queue(&self, write: QueueWrite) -> DriveFuture<()>;
     /// Raises fences, then returns one page of the IDs of queue entries. A fence that is too low
     /// is reported in the page.
-    fn scan_queue(&self, _scan: QueueScan) -> DriveFuture<QueuePage> {
-        Box::pin(std::future::ready(Err(UNSUPPORTED)))
-    }
+    fn scan_queue(&self, scan: QueueScan) -> DriveFuture<QueuePage>;
     /// Returns the queue entries of some changes.
-    fn read_queue(&self, _read: QueueRead) -> DriveFuture<Vec<QueueEntry>> {
-        Box::pin(std::future::ready(Err(UNSUPPORTED)))
-    }
+    fn read_queue(&self, read: QueueRead) -> DriveFuture<Vec<QueueEntry>>;
     /// Starts writing a shard file. If a record already refers to its ID, committing that record
     /// again installs the file as a new local generation.
     fn stage(&self, request: StageRequest) -> DriveFuture<Box<dyn ShardStager>>;
@@ -555,16 +545,12 @@ pub trait Drive: Send + Sync {
     /// # Errors
     ///
     /// [`UNSUPPORTED`] if the caller must run the copy itself, as for a local drive.
-    fn stage_copy(&self, _request: StageRequest, _source: ShardCopy) -> DriveFuture<StagedShard> {
-        Box::pin(std::future::ready(Err(UNSUPPORTED)))
-    }
+    fn stage_copy(&self, request: StageRequest, source: ShardCopy) -> DriveFuture<StagedShard>;
     /// Removes the staged file `data`, if there is one. The caller must know that no commit will
     /// refer to it. Committed files are not affected. In-progress writes of `data` may fail.
     ///
     /// This only frees space early: a drive also discards staged files after a day.
-    fn unstage(&self, _data: DataId) -> DriveFuture<()> {
-        Box::pin(std::future::ready(Ok(())))
-    }
+    fn unstage(&self, data: DataId) -> DriveFuture<()>;
     /// Pins shard files for reading, without performing I/O.
     fn read_shards(&self, files: Arc<[DataId]>) -> Box<dyn ShardReader>;
     /// Writes to the metadata KV atomically and durably. Space is reserved for this on a full

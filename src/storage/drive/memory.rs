@@ -431,6 +431,10 @@ impl Drive for MemoryDrive {
         Identity::clone(&self.identity)
     }
 
+    fn endpoint(&self) -> String {
+        String::new()
+    }
+
     fn status(&self) -> Status {
         let state = self.state.lock();
         let has = |fault| state.faults.contains(&fault);
@@ -550,6 +554,10 @@ impl Drive for MemoryDrive {
             };
             Ok(Box::new(stage) as Box<dyn ShardStager>)
         })
+    }
+
+    fn stage_copy(&self, _: StageRequest, _: crate::ShardCopy) -> DriveFuture<StagedShard> {
+        Box::pin(ready(Err(crate::UNSUPPORTED)))
     }
 
     fn unstage(&self, data: DataId) -> DriveFuture<()> {

@@ -899,6 +899,10 @@ impl Drive for LocalDrive {
         Box::pin(ready(stager))
     }
 
+    fn stage_copy(&self, _: StageRequest, _: crate::ShardCopy) -> DriveFuture<crate::StagedShard> {
+        Box::pin(ready(Err(crate::UNSUPPORTED)))
+    }
+
     fn unstage(&self, data: DataId) -> DriveFuture<()> {
         self.stages.cancel(data);
         self.submit_read(move |shared| {

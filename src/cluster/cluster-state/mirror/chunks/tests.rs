@@ -44,6 +44,9 @@ impl Drive for LimitedDrive {
     fn identity(&self) -> Identity {
         self.memory_drive.identity()
     }
+    fn endpoint(&self) -> String {
+        String::new()
+    }
     fn status(&self) -> Status {
         self.memory_drive.status()
     }
@@ -56,14 +59,35 @@ impl Drive for LimitedDrive {
     fn scan(&self, scan: Scan) -> DriveFuture<ScanPage> {
         self.memory_drive.scan(scan)
     }
+    fn scan_above(&self, scan: Scan, _: Arc<drive::HealWatermarks>) -> DriveFuture<ScanPage> {
+        self.scan(scan)
+    }
+    fn heal_watermarks(&self) -> DriveFuture<drive::HealWatermarks> {
+        Box::pin(std::future::ready(Ok(drive::HealWatermarks::default())))
+    }
     fn mark_committed(&self, watermarks: WatermarkUpdate) {
         self.memory_drive.mark_committed(watermarks);
     }
     fn discard(&self, discard: Discard) -> DriveFuture<()> {
         self.memory_drive.discard(discard)
     }
+    fn write_queue(&self, _: drive::QueueWrite) -> DriveFuture<()> {
+        Box::pin(std::future::ready(Err(drive::UNSUPPORTED)))
+    }
+    fn scan_queue(&self, _: drive::QueueScan) -> DriveFuture<drive::QueuePage> {
+        Box::pin(std::future::ready(Err(drive::UNSUPPORTED)))
+    }
+    fn read_queue(&self, _: drive::QueueRead) -> DriveFuture<Vec<drive::QueueEntry>> {
+        Box::pin(std::future::ready(Err(drive::UNSUPPORTED)))
+    }
     fn stage(&self, request: StageRequest) -> DriveFuture<Box<dyn ShardStager>> {
         self.memory_drive.stage(request)
+    }
+    fn stage_copy(&self, _: StageRequest, _: drive::ShardCopy) -> DriveFuture<drive::StagedShard> {
+        Box::pin(std::future::ready(Err(drive::UNSUPPORTED)))
+    }
+    fn unstage(&self, _: DataId) -> DriveFuture<()> {
+        Box::pin(std::future::ready(Ok(())))
     }
     fn read_shards(&self, files: Arc<[DataId]>) -> Box<dyn ShardReader> {
         self.memory_drive.read_shards(files)

@@ -55,6 +55,9 @@ impl Drive for StubDrive {
     fn identity(&self) -> Identity {
         self.identity.clone()
     }
+    fn endpoint(&self) -> String {
+        String::new()
+    }
     fn status(&self) -> Status {
         Status::Online
     }
@@ -72,14 +75,32 @@ impl Drive for StubDrive {
     fn scan(&self, _: Scan) -> DriveFuture<ScanPage> {
         unsupported()
     }
+    fn scan_above(&self, scan: Scan, _: Arc<drive::HealWatermarks>) -> DriveFuture<ScanPage> {
+        self.scan(scan)
+    }
+    fn heal_watermarks(&self) -> DriveFuture<drive::HealWatermarks> {
+        Box::pin(ready(Ok(drive::HealWatermarks::default())))
+    }
     fn mark_committed(&self, _: WatermarkUpdate) {}
     fn discard(&self, _: Discard) -> DriveFuture<()> {
         unsupported()
+    }
+    fn write_queue(&self, _: drive::QueueWrite) -> DriveFuture<()> {
+        Box::pin(ready(Err(drive::UNSUPPORTED)))
+    }
+    fn scan_queue(&self, _: drive::QueueScan) -> DriveFuture<drive::QueuePage> {
+        Box::pin(ready(Err(drive::UNSUPPORTED)))
+    }
+    fn read_queue(&self, _: drive::QueueRead) -> DriveFuture<Vec<drive::QueueEntry>> {
+        Box::pin(ready(Err(drive::UNSUPPORTED)))
     }
     fn stage(&self, request: StageRequest) -> DriveFuture<Box<dyn ShardStager>> {
         Box::pin(ready(Ok(
             Box::new(CountingStage(request.data, 0)) as Box<dyn ShardStager>
         )))
+    }
+    fn stage_copy(&self, _: StageRequest, _: drive::ShardCopy) -> DriveFuture<StagedShard> {
+        Box::pin(ready(Err(drive::UNSUPPORTED)))
     }
     fn read_shards(&self, _: Arc<[DataId]>) -> Box<dyn ShardReader> {
         Box::new(FixedReader(self.frame.clone()))

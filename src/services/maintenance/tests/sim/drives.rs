@@ -441,6 +441,10 @@ impl Drive for DriveClient {
         }
     }
 
+    fn endpoint(&self) -> String {
+        String::new()
+    }
+
     fn status(&self) -> Status {
         if self.is_local() {
             self.bay.drive().status()
@@ -604,6 +608,10 @@ impl Drive for DriveClient {
             };
             Ok(Box::new(stage) as Box<dyn ShardStager>)
         })
+    }
+
+    fn stage_copy(&self, _: StageRequest, _: drive::ShardCopy) -> DriveFuture<StagedShard> {
+        Box::pin(ready(Err(drive::UNSUPPORTED)))
     }
 
     fn unstage(&self, data: DataId) -> DriveFuture<()> {

@@ -219,6 +219,10 @@ impl Drive for DriveLink {
         self.bay.identity.clone()
     }
 
+    fn endpoint(&self) -> String {
+        String::new()
+    }
+
     fn status(&self) -> Status {
         match self.reachable_drive() {
             Some(drive) => drive.status(),
@@ -307,6 +311,14 @@ impl Drive for DriveLink {
         }
     }
 
+    fn scan_above(&self, scan: Scan, _: Arc<drive::HealWatermarks>) -> DriveFuture<ScanPage> {
+        self.scan(scan)
+    }
+
+    fn heal_watermarks(&self) -> DriveFuture<drive::HealWatermarks> {
+        Box::pin(ready(Ok(drive::HealWatermarks::default())))
+    }
+
     fn mark_committed(&self, settles: WatermarkUpdate) {
         let drive = self.reachable_drive();
         if let Some(drive) = drive.filter(|_| !self.dead.load(Ordering::SeqCst)) {
@@ -321,11 +333,27 @@ impl Drive for DriveLink {
         }
     }
 
+    fn write_queue(&self, _: drive::QueueWrite) -> DriveFuture<()> {
+        Box::pin(ready(Err(drive::UNSUPPORTED)))
+    }
+
+    fn scan_queue(&self, _: drive::QueueScan) -> DriveFuture<drive::QueuePage> {
+        Box::pin(ready(Err(drive::UNSUPPORTED)))
+    }
+
+    fn read_queue(&self, _: drive::QueueRead) -> DriveFuture<Vec<drive::QueueEntry>> {
+        Box::pin(ready(Err(drive::UNSUPPORTED)))
+    }
+
     fn stage(&self, request: StageRequest) -> DriveFuture<Box<dyn ShardStager>> {
         match self.reachable_drive() {
             Some(drive) => drive.stage(request),
             None => offline_reply(),
         }
+    }
+
+    fn stage_copy(&self, _: StageRequest, _: drive::ShardCopy) -> DriveFuture<drive::StagedShard> {
+        Box::pin(ready(Err(drive::UNSUPPORTED)))
     }
 
     fn unstage(&self, data: DataId) -> DriveFuture<()> {

@@ -102,6 +102,9 @@ impl Drive for HookedDrive {
     fn identity(&self) -> Identity {
         self.drive.identity()
     }
+    fn endpoint(&self) -> String {
+        String::new()
+    }
     fn status(&self) -> Status {
         self.drive.status()
     }
@@ -135,14 +138,32 @@ impl Drive for HookedDrive {
             drive.scan(scan).await
         })
     }
+    fn scan_above(&self, scan: Scan, _: Arc<drive::HealWatermarks>) -> DriveFuture<ScanPage> {
+        self.scan(scan)
+    }
+    fn heal_watermarks(&self) -> DriveFuture<drive::HealWatermarks> {
+        Box::pin(std::future::ready(Ok(drive::HealWatermarks::default())))
+    }
     fn mark_committed(&self, settles: WatermarkUpdate) {
         self.drive.mark_committed(settles);
     }
     fn discard(&self, discard: Discard) -> DriveFuture<()> {
         self.drive.discard(discard)
     }
+    fn write_queue(&self, _: drive::QueueWrite) -> DriveFuture<()> {
+        Box::pin(std::future::ready(Err(drive::UNSUPPORTED)))
+    }
+    fn scan_queue(&self, _: drive::QueueScan) -> DriveFuture<drive::QueuePage> {
+        Box::pin(std::future::ready(Err(drive::UNSUPPORTED)))
+    }
+    fn read_queue(&self, _: drive::QueueRead) -> DriveFuture<Vec<drive::QueueEntry>> {
+        Box::pin(std::future::ready(Err(drive::UNSUPPORTED)))
+    }
     fn stage(&self, request: StageRequest) -> DriveFuture<Box<dyn ShardStager>> {
         self.drive.stage(request)
+    }
+    fn stage_copy(&self, _: StageRequest, _: drive::ShardCopy) -> DriveFuture<drive::StagedShard> {
+        Box::pin(std::future::ready(Err(drive::UNSUPPORTED)))
     }
     fn unstage(&self, data: DataId) -> DriveFuture<()> {
         self.drive.unstage(data)

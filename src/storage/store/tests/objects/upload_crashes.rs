@@ -52,6 +52,9 @@ impl Drive for CrashingDrive {
     fn identity(&self) -> Identity {
         self.drive.identity()
     }
+    fn endpoint(&self) -> String {
+        String::new()
+    }
     fn status(&self) -> Status {
         self.drive.status()
     }
@@ -67,6 +70,12 @@ impl Drive for CrashingDrive {
     fn scan(&self, scan: Scan) -> DriveFuture<ScanPage> {
         fused!(self, self.drive.scan(scan))
     }
+    fn scan_above(&self, scan: Scan, _: Arc<drive::HealWatermarks>) -> DriveFuture<ScanPage> {
+        self.scan(scan)
+    }
+    fn heal_watermarks(&self) -> DriveFuture<drive::HealWatermarks> {
+        Box::pin(std::future::ready(Ok(drive::HealWatermarks::default())))
+    }
     fn mark_committed(&self, settles: WatermarkUpdate) {
         if self.write_budget.load(Ordering::Relaxed) > 0 {
             self.drive.mark_committed(settles);
@@ -78,8 +87,20 @@ impl Drive for CrashingDrive {
             self.drive.discard(discard)
         })
     }
+    fn write_queue(&self, _: drive::QueueWrite) -> DriveFuture<()> {
+        Box::pin(std::future::ready(Err(drive::UNSUPPORTED)))
+    }
+    fn scan_queue(&self, _: drive::QueueScan) -> DriveFuture<drive::QueuePage> {
+        Box::pin(std::future::ready(Err(drive::UNSUPPORTED)))
+    }
+    fn read_queue(&self, _: drive::QueueRead) -> DriveFuture<Vec<drive::QueueEntry>> {
+        Box::pin(std::future::ready(Err(drive::UNSUPPORTED)))
+    }
     fn stage(&self, request: StageRequest) -> DriveFuture<Box<dyn ShardStager>> {
         fused!(self, self.drive.stage(request))
+    }
+    fn stage_copy(&self, _: StageRequest, _: drive::ShardCopy) -> DriveFuture<drive::StagedShard> {
+        Box::pin(std::future::ready(Err(drive::UNSUPPORTED)))
     }
     fn unstage(&self, data: DataId) -> DriveFuture<()> {
         fused!(self, self.drive.unstage(data))
