@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use admin_types::jobs::JobKind;
 use serde::{Deserialize, Serialize};
-use store::{AbortedPage, Store};
+use store::{AbortedPage, PartitionId, Store};
 use support::tick;
 use tokio::time::Instant;
 use types::Timestamp;
@@ -34,7 +34,7 @@ pub(crate) async fn run(runner: Arc<JobRunner>, store: Arc<Store>) {
 /// A pass over the uploads of one set.
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
 struct SetPass {
-    set: usize,
+    set: PartitionId,
     position: Vec<u8>,
     scanned: u64,
     aborted: u64,
@@ -46,9 +46,9 @@ struct ExpiryJob<'a> {
     checkpoint: LocalCheckpoint<Option<SetPass>>,
     pass: Option<SetPass>,
     /// When the last pass over each set ended.
-    finished: BTreeMap<usize, Instant>,
+    finished: BTreeMap<PartitionId, Instant>,
     /// The sets whose last pass ended early.
-    unreadable: BTreeSet<usize>,
+    unreadable: BTreeSet<PartitionId>,
 }
 
 impl Job for ExpiryJob<'_> {
@@ -57,7 +57,7 @@ impl Job for ExpiryJob<'_> {
             let config = self.runner.config.current();
             if self.pass.is_none() {
                 let sets = self.store.expirer().assigned_sets();
-                let is_due = |set: &usize| {
+                let is_due = |set: &PartitionId| {
                     self.finished.get(set).is_none_or(|end| {
                         end.elapsed() >= config.expiry_interval
                             || self.unreadable.contains(set) && end.elapsed() >= RETRY_DELAY
@@ -135,6 +135,14 @@ fn expiry_cutoff(now: Timestamp, age_max: Duration) -> Timestamp {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn checkpoint_stores_its_partition_as_one_number() {
+        let stored = r#"{"set":65538,"position":[1],"scanned":2,"aborted":3}"#;
+        let pass: SetPass = serde_json::from_str(stored).unwrap();
+        assert_eq!((pass.set.namespace, pass.set.index), (1, 2));
+        assert_eq!(serde_json::to_string(&pass).unwrap(), stored);
+    }
 
     #[test]
     fn cutoff_is_now_minus_max_age() {

@@ -13,7 +13,7 @@ use cluster_state::{ClusterState, IndexKey};
 use futures_util::future::BoxFuture;
 use lifecycle::Rules;
 use serde::{Deserialize, Serialize};
-use store::{DueKey, ExpiryScan, ScanPosition, Store};
+use store::{DueKey, ExpiryScan, PartitionId, ScanPosition, Store};
 use support::tick;
 use tokio::time::{Instant, sleep};
 use types::BucketId;
@@ -52,11 +52,11 @@ struct LifecycleJob {
     store: Arc<Store>,
     cluster_state: Arc<ClusterState>,
     /// The sets that were assigned to this node at the start of the round.
-    sets: Vec<usize>,
+    sets: Vec<PartitionId>,
     /// By set and bucket.
-    scans: BTreeMap<(usize, BucketId), BucketScan>,
+    scans: BTreeMap<(PartitionId, BucketId), BucketScan>,
     /// The scans that have yet to advance by one page in this round.
-    due: VecDeque<(usize, BucketId)>,
+    due: VecDeque<(PartitionId, BucketId)>,
 }
 
 /// The state of the scan of one bucket in one set.
@@ -101,7 +101,7 @@ impl LifecycleJob {
             .collect()
     }
 
-    fn set_checkpoint(&self, set: usize) -> SetCheckpoint<'_> {
+    fn set_checkpoint(&self, set: PartitionId) -> SetCheckpoint<'_> {
         SetCheckpoint::new(&self.cluster_state, JobKind::Lifecycle, set)
     }
 
@@ -236,7 +236,10 @@ impl Job for LifecycleJob {
 }
 
 /// Returns the unfinished scans of a set that have come furthest.
-fn longest_scans(scans: &BTreeMap<(usize, BucketId), BucketScan>, set: usize) -> Vec<SavedScan> {
+fn longest_scans(
+    scans: &BTreeMap<(PartitionId, BucketId), BucketScan>,
+    set: PartitionId,
+) -> Vec<SavedScan> {
     let mut scans: Vec<_> = scans
         .iter()
         .filter(|((other, _), scan)| *other == set && scan.walk.visited() > 0)
@@ -319,11 +322,11 @@ mod tests {
                 .await
                 .unwrap();
             scan.walk.advance(&Progress::default());
-            ((0, bucket), scan)
+            ((0.into(), bucket), scan)
         };
         let scans = BTreeMap::from_iter(join_all((1..=30).map(scan)).await);
-        assert!(longest_scans(&scans, 1).is_empty());
-        let saved = longest_scans(&scans, 0);
+        assert!(longest_scans(&scans, 1.into()).is_empty());
+        let saved = longest_scans(&scans, 0.into());
         let resumes = |bucket, prefix| {
             let scan = BucketScan::resume(BucketId::from_u64(bucket), &rules(prefix), &saved);
             scan.walk.position() != Some(&ScanPosition::default())

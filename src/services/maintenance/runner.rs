@@ -22,7 +22,7 @@ use std::time::Duration;
 
 use admin_types::jobs::{JobCounters, JobKind, KindStatus};
 use parking_lot::Mutex;
-use store::MOVE_CONCURRENCY_MAX;
+use store::{MOVE_CONCURRENCY_MAX, PartitionId};
 use support::{Backoff, IoOwner};
 use tokio::time::{Instant, sleep, timeout};
 
@@ -164,8 +164,8 @@ impl JobRunner {
 
     /// Like [`Self::run`], for a job that uses only the drives of one partition.
     /// It does not take turns with other jobs, so its speed applies to each drive.
-    pub(crate) async fn run_for_set(&self, kind: JobKind, set: usize, job: impl Job) {
-        let target = format!("set {}", set & 0xffff);
+    pub(crate) async fn run_for_set(&self, kind: JobKind, set: PartitionId, job: impl Job) {
+        let target = format!("set {}", set.index);
         self.run_alone(kind, &target, job).await;
     }
 

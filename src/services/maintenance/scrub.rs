@@ -11,7 +11,7 @@ use admin_types::jobs::JobKind;
 use futures_util::future::{BoxFuture, FutureExt, join_all, select};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
-use store::{Scrub, Store};
+use store::{PartitionId, Scrub, Store};
 use support::tick;
 use tokio::time::{Instant, sleep};
 
@@ -48,7 +48,7 @@ pub(crate) struct Scrubber {
     store: Arc<Store>,
     stats: Arc<MaintenanceStats>,
     /// The last checkpoint that this process produced for each set, whether or not it was stored.
-    latest: Mutex<BTreeMap<usize, ScrubCheckpoint>>,
+    latest: Mutex<BTreeMap<PartitionId, ScrubCheckpoint>>,
 }
 
 impl Scrubber {
@@ -77,7 +77,7 @@ impl Scrubber {
         self.store.run_for_each_namespace(run_sets).await;
     }
 
-    async fn run_set(&self, set: usize) {
+    async fn run_set(&self, set: PartitionId) {
         loop {
             self.wait_for_assignment(set, true).await;
             let job = ScrubJob {
@@ -92,7 +92,7 @@ impl Scrubber {
         }
     }
 
-    fn wait_for_assignment(&self, set: usize, is_assigned: bool) -> BoxFuture<'_, ()> {
+    fn wait_for_assignment(&self, set: PartitionId, is_assigned: bool) -> BoxFuture<'_, ()> {
         Box::pin(async move {
             while self.store.expirer().assigned_sets().contains(&set) != is_assigned {
                 tick(self.runner.config.current().poll_interval).await;
@@ -102,11 +102,11 @@ impl Scrubber {
 
     /// Increments the scrub counter after every set in use has been scrubbed again. Never returns.
     pub(crate) async fn count_scrubs(self: Arc<Self>) {
-        let mut counted: BTreeMap<usize, u64> = BTreeMap::new();
+        let mut counted: BTreeMap<PartitionId, u64> = BTreeMap::new();
         loop {
             let sets = self.store.used_partition_ids().into_iter();
             let finished: BTreeMap<_, _> = sets.map(|set| (set, self.load(set).finished)).collect();
-            let has_advanced = |(set, count): (&usize, &u64)| counted.get(set) != Some(count);
+            let has_advanced = |(set, count): (&PartitionId, &u64)| counted.get(set) != Some(count);
             if !counted.keys().eq(finished.keys()) {
                 counted = finished;
             } else if finished.iter().all(has_advanced) && !finished.is_empty() {
@@ -117,13 +117,13 @@ impl Scrubber {
         }
     }
 
-    fn shared_checkpoint(&self, set: usize) -> Option<SetCheckpoint<'_>> {
+    fn shared_checkpoint(&self, set: PartitionId) -> Option<SetCheckpoint<'_>> {
         let cluster_state = self.runner.environment.cluster_state()?;
         Some(SetCheckpoint::new(cluster_state, JobKind::Scrub, set))
     }
 
     /// Returns the stored checkpoint, unless this process has come further.
-    fn load(&self, set: usize) -> ScrubCheckpoint {
+    fn load(&self, set: PartitionId) -> ScrubCheckpoint {
         let local = self.latest.lock().get(&set).cloned();
         let shared = self.shared_checkpoint(set).map(|shared| shared.load());
         let progress = |state: &ScrubCheckpoint| (state.finished, state.unfinished.done);
@@ -137,7 +137,7 @@ impl Scrubber {
 
 struct ScrubJob<'a> {
     scrubber: &'a Scrubber,
-    set: usize,
+    set: PartitionId,
     state: ScrubCheckpoint,
     scrub: Option<Scrub>,
     /// The number of offline drives that the scrub no longer waits for.
@@ -168,7 +168,7 @@ impl Job for ScrubJob<'_> {
         // Bounded, because verifying the remaining shards matters most while a drive is dead.
         let config = config_rx.current();
         let deadline = Instant::now() + AVAILABILITY_TIMEOUT.min(config.scrub_interval);
-        let offline = || store.healer().offline_drives_in((self.set >> 16) as u16);
+        let offline = || store.healer().offline_drives_in(self.set.namespace);
         while offline() > self.known_offline && Instant::now() < deadline {
             progress.set_waiting("an offline drive");
             sleep(config.poll_interval).await;
@@ -193,11 +193,11 @@ impl Job for ScrubJob<'_> {
         }
         let is_complete = !std::mem::take(&mut self.state.has_skipped_drive);
         if !is_complete {
-            tracing::warn!(set = self.set & 0xffff, "{SKIPPED_DRIVE}");
+            tracing::warn!(set = self.set.index, "{SKIPPED_DRIVE}");
             progress.record_errors(1, SKIPPED_DRIVE);
         }
         tracing::info!(
-            set = self.set & 0xffff,
+            set = self.set.index,
             record_keys = found.keys,
             repaired = found.repaired,
             lost_versions = found.lost,

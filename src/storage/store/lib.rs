@@ -115,6 +115,7 @@ pub use protocol::heal::{
     DamageKind, DamagedVersion, HealDepth, KeyHealReport, Resolution, VerifiedDrive,
 };
 pub use protocol::parity::ParityLimits;
+pub use protocol::partition::PartitionId;
 pub use protocol::preconditions::{EtagPattern, ObjectMatch, Preconditions};
 pub use protocol::queue::{
     BacklogLimit, Change, ChangeKind, ChangeOrigin, CurrentVersion, DeliveryLimits,

@@ -5,6 +5,7 @@ pub(crate) mod foreign;
 pub(crate) mod heal;
 pub(crate) mod messages;
 pub(crate) mod parity;
+pub(crate) mod partition;
 pub(crate) mod preconditions;
 pub(crate) mod queue;
 pub(crate) mod transport;

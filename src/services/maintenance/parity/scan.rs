@@ -7,7 +7,7 @@ use admin_types::jobs::JobKind;
 use admin_types::parity::ClassParity;
 use cluster_state::{ClusterState, StoredParity};
 use serde::{Deserialize, Serialize};
-use store::ParityCandidate;
+use store::{ParityCandidate, PartitionId};
 use support::{Backoff, tick};
 use tokio::time::Instant;
 use types::{BucketId, VersionId};
@@ -43,7 +43,7 @@ struct Pass {
 }
 
 impl ScanState {
-    pub(super) fn load(cluster_state: &ClusterState, partition: usize) -> Self {
+    pub(super) fn load(cluster_state: &ClusterState, partition: PartitionId) -> Self {
         SetCheckpoint::new(cluster_state, JobKind::Parity, partition).load()
     }
 
@@ -87,7 +87,7 @@ type Position = (u64, Option<(String, String)>);
 
 /// The partition that is being scanned.
 struct ActiveScan {
-    partition: usize,
+    partition: PartitionId,
     state: ScanState,
     /// The request, as it was when the pass was resumed.
     stored: StoredParity,
@@ -100,7 +100,7 @@ pub(super) struct ScanJob<'a> {
     namespace: &'a NamespaceParity<'a>,
     active: Option<ActiveScan>,
     /// By partition and operator's request: the number of failed passes, and the time of the next.
-    retries: BTreeMap<(usize, u64), (u32, Instant)>,
+    retries: BTreeMap<(PartitionId, u64), (u32, Instant)>,
 }
 
 impl<'a> ScanJob<'a> {
@@ -118,7 +118,7 @@ impl<'a> ScanJob<'a> {
         let view = namespace.cluster_state.view();
         let stored = stored_parity(&view, namespace.id);
         let mut assigned = namespace.store.expirer().assigned_sets();
-        assigned.retain(|id| id >> 16 == usize::from(namespace.id));
+        assigned.retain(|id| id.namespace == namespace.id);
         self.retries
             .retain(|(id, scan), _| assigned.contains(id) && *scan == stored.applied_scan);
         progress.set_deferred_retry(!self.retries.is_empty());

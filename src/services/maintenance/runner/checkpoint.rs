@@ -8,7 +8,7 @@ use cluster_state::{ClusterState, Command, JobsChange};
 use futures_util::future::BoxFuture;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
-use store::Store;
+use store::{PartitionId, Store};
 
 use crate::runner::{JobError, Progress};
 
@@ -99,10 +99,10 @@ pub(crate) struct SetCheckpoint<'a> {
 
 impl<'a> SetCheckpoint<'a> {
     /// `set` is one of [`store::Expirer::assigned_sets`].
-    pub(crate) fn new(cluster_state: &'a ClusterState, kind: JobKind, set: usize) -> Self {
+    pub(crate) fn new(cluster_state: &'a ClusterState, kind: JobKind, set: PartitionId) -> Self {
         Self {
             cluster_state,
-            name: format!("{kind}/{set}"),
+            name: format!("{kind}/{}", u32::from(set)),
         }
     }
 

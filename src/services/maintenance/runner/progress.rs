@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use admin_types::jobs::{JobCounters, JobFailure, JobState, JobStatus};
 use parking_lot::Mutex;
+use store::PartitionId;
 use tokio::time::Instant;
 use types::BucketId;
 
@@ -27,7 +28,7 @@ pub enum Extent {
     /// The record keys of the slots that this node leases.
     LeasedKeys,
     /// All record keys in the partition with this ID.
-    SetKeys(usize),
+    SetKeys(PartitionId),
     /// The record keys of this node's rebuilding positions.
     RebuildKeys,
     /// All record keys.

@@ -183,7 +183,7 @@ async fn each_set_gets_the_full_speed_even_if_another_stalls() {
         ..FakeJob::default()
     };
     let jobs = [stalled, FakeJob::default(), FakeJob::default()];
-    for (set, job) in jobs.into_iter().enumerate() {
+    for (set, job) in (0..).map(store::PartitionId::from).zip(jobs) {
         let runner = Arc::clone(&fixture.runner);
         tokio::spawn(async move { runner.run_for_set(JobKind::Heal, set, job).await });
     }

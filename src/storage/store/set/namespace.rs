@@ -16,6 +16,7 @@ use crate::counters::Counters;
 use crate::encoding::buffers::InlineBudget;
 use crate::encoding::md5::Md5Pool;
 use crate::encoding::parallel::HandoffBudget;
+use crate::protocol::partition::PartitionId;
 use crate::record::data_ids::DataIdGenerator;
 use crate::set::backlog::Backlog;
 use crate::set::downloads::Downloads;
@@ -248,16 +249,18 @@ impl Namespace {
         self.standard.drives()
     }
 
-    /// Returns the IDs of the namespace's partitions: `namespace << 16 | index`.
-    pub(crate) fn partition_ids(&self) -> impl Iterator<Item = usize> + use<> {
-        (usize::from(self.id) << 16..).take(self.rows.table().partitions)
+    /// Returns the IDs of the namespace's partitions.
+    pub(crate) fn partition_ids(&self) -> impl Iterator<Item = PartitionId> + use<> {
+        let namespace = self.id;
+        let indices = (0..).take(self.rows.table().partitions);
+        indices.map(move |index| PartitionId { namespace, index })
     }
 
     /// Returns the partition with this index. Until positions move, it has the slots of one row.
-    pub(crate) fn partition(self: &Arc<Self>, index: usize) -> Partition {
+    pub(crate) fn partition(self: &Arc<Self>, index: u16) -> Partition {
         let slots = SlotMask::all()
             .iter()
-            .skip(index)
+            .skip(index.into())
             .step_by(self.rows.table().partitions);
         self.part(slots.collect())
     }

@@ -14,6 +14,7 @@ use futures_util::future::{BoxFuture, join_all};
 use types::{BucketId, Epoch, ObjectKey};
 
 use crate::commit::send_watermarks;
+use crate::protocol::partition::PartitionId;
 use crate::set::rows::Holder;
 
 use crate::record::location::KeyLocation;
@@ -56,9 +57,8 @@ impl Store {
         BTreeSet::from_iter(holders.map(|holder| holder.member.number)).len()
     }
 
-    /// Returns the ID of each partition of a namespace: `namespace << 16 | index`. A partition is a
-    /// group of slots that one node scrubs or scans for lifecycle rules.
-    pub fn partition_ids(&self, namespace: u16) -> Vec<usize> {
+    /// Returns the ID of each partition of a namespace.
+    pub fn partition_ids(&self, namespace: u16) -> Vec<PartitionId> {
         self.namespace(namespace)
             .iter()
             .flat_map(|namespace| namespace.partition_ids())
@@ -66,7 +66,7 @@ impl Store {
     }
 
     /// Returns the [`Self::partition_ids`] of all namespaces that can contain data.
-    pub fn used_partition_ids(&self) -> Vec<usize> {
+    pub fn used_partition_ids(&self) -> Vec<PartitionId> {
         self.namespaces_in_use()
             .iter()
             .flat_map(|namespace| namespace.partition_ids())

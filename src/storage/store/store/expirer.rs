@@ -17,6 +17,7 @@ use crate::list::ListRequest;
 use crate::list::versions::list_histories;
 use crate::protocol::UNEXPECTED_MESSAGE;
 use crate::protocol::messages::{ExpiryWindow, ForwardedResponse, KeyOp};
+use crate::protocol::partition::PartitionId;
 use crate::protocol::write::Versioning;
 use crate::record::location::KeyLocation;
 use crate::set::namespace::Partition;
@@ -47,7 +48,7 @@ pub struct ExpiryScan {
     /// The time of the evaluation.
     pub clock: Clock,
     /// One of [`Expirer::assigned_sets`], or `None` for all sets.
-    pub set: Option<usize>,
+    pub set: Option<PartitionId>,
     /// Where the previous page ended.
     pub position: ScanPosition,
 }
@@ -227,7 +228,7 @@ impl<'a> Expirer<'a> {
     ///
     /// Each belongs to the leaseholder of one fixed slot, so it has one scanner, and another
     /// node takes over after a failure.
-    pub fn assigned_sets(self) -> Vec<usize> {
+    pub fn assigned_sets(self) -> Vec<PartitionId> {
         let namespaces = self.store.namespaces_in_use().into_iter();
         namespaces
             .flat_map(|namespace| {
@@ -428,9 +429,8 @@ impl<'a> Expirer<'a> {
 
 /// Returns the slot whose leaseholder scans a set. The stride is near the golden section of the
 /// slots, so that consecutive sets get different nodes.
-fn scanner_slot(partition: usize) -> Slot {
-    let namespace = partition >> 16;
-    let index = partition & 0xffff;
+fn scanner_slot(partition: PartitionId) -> Slot {
+    let [namespace, index] = [partition.namespace, partition.index].map(usize::from);
     let slot = (namespace * 101 + index) * 633 % usize::from(Slot::COUNT);
     Slot::new(slot as u16)
 }

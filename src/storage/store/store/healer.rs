@@ -22,6 +22,7 @@ use crate::heal::scrub::Scrub;
 use crate::protocol::codec::decode_response;
 use crate::protocol::heal::{DamagedVersion, HealDepth, KeyHealReport, Resolution, VerifiedDrive};
 use crate::protocol::messages::{ForwardedRequest, ForwardedResponse, KeyOp};
+use crate::protocol::partition::PartitionId;
 use crate::record::location::locate_record;
 use crate::set::heal_queue::QueuedHeal;
 use crate::set::namespace::Namespace;
@@ -264,7 +265,7 @@ impl<'a> Healer<'a> {
 
     /// Creates a scrub of one of [`Store::partition_ids`]. It resumes from the `position` of an
     /// earlier scrub, if one is given.
-    pub fn scrub(self, partition: usize, position: Option<&[u8]>) -> Option<Scrub> {
+    pub fn scrub(self, partition: PartitionId, position: Option<&[u8]>) -> Option<Scrub> {
         Some(Scrub::new(self.store.partition(partition).ok()?, position))
     }
 

@@ -12,6 +12,7 @@ use crate::list::versions::{ListedVersion, VersionsRequest, list_versions};
 use crate::protocol::UNEXPECTED_MESSAGE;
 use crate::protocol::messages::{ForwardedResponse, KeyOp};
 use crate::protocol::parity::ParityLimits;
+use crate::protocol::partition::PartitionId;
 use crate::record::location::{KeyLocation, locate_record};
 use crate::set::namespace::Namespace;
 use crate::store::Store;
@@ -98,7 +99,7 @@ impl Reencoder<'_> {
     /// [`Error::Unavailable`] if a row lacks a read quorum.
     pub fn scan(
         &self,
-        partition: usize,
+        partition: PartitionId,
         bucket: BucketId,
         after: Option<(String, VersionId)>,
         limits: ParityLimits,

@@ -23,6 +23,7 @@ use crate::error::{Cause, Error};
 use crate::list::KeyLocator;
 use crate::namespaces::{LeasePin, NamespaceMap};
 use crate::protocol::messages::KeyOp;
+use crate::protocol::partition::PartitionId;
 use crate::record::appended::{may_be_superseded, supersedes};
 use crate::record::location::KeyLocation;
 use crate::relocation::appends::{RelocationLock, Route};
@@ -104,8 +105,8 @@ impl Store {
     }
 
     /// Returns one of [`Self::partition_ids`].
-    pub(crate) fn partition(&self, id: usize) -> Result<Partition, Error> {
-        Ok(self.namespace(id >> 16)?.partition(id & 0xffff))
+    pub(crate) fn partition(&self, id: PartitionId) -> Result<Partition, Error> {
+        Ok(self.namespace(id.namespace)?.partition(id.index))
     }
 
     /// See [`NamespaceMap::sets`].

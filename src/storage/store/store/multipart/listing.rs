@@ -13,6 +13,7 @@ use crate::commit::upload::Upload;
 use crate::error::Error;
 use crate::list::scan::QuorumScan;
 use crate::list::{CurrentView, prefix_end};
+use crate::protocol::partition::PartitionId;
 use crate::record::location::UploadLocation;
 use crate::record::metadata::{MetadataDecodeError, ObjectMetadata};
 use crate::set::ErasureSet;
@@ -257,7 +258,7 @@ impl<'a> Multipart<'a> {
     /// Fails if the set's buckets cannot be listed.
     pub fn expire_page(
         self,
-        set: usize,
+        set: PartitionId,
         position: &'a [u8],
         before: Timestamp,
         now: Timestamp,

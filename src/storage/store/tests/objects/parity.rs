@@ -169,7 +169,7 @@ async fn scan_finds_null_foreign_and_noncurrent_versions_once() {
         let (mut after, mut found) = (None, 0);
         loop {
             let page = reencoder
-                .scan(0, bucket(), after, exactly(3))
+                .scan(0.into(), bucket(), after, exactly(3))
                 .await
                 .unwrap();
             for ParityCandidate { version, .. } in page.candidates {

@@ -269,7 +269,10 @@ async fn scrub_continues_on_another_node_without_repeating_keys() {
     let mut position = Vec::new();
     let mut keys = 0;
     for store in nodes.stores.iter().cycle() {
-        let mut scrub = store.healer().scrub(0, Some(&position)).unwrap();
+        let mut scrub = store
+            .healer()
+            .scrub(store.partition_ids(0)[0], Some(&position))
+            .unwrap();
         let has_more = scrub.step().await && scrub.step().await;
         keys += scrub.stats().keys;
         assert!(!scrub.stats().is_healed(), "a partial scrub proves nothing");
