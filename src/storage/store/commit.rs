@@ -2,7 +2,6 @@
 //! A commit is never abandoned while its lease lasts (commit rule 4, one commit at a time).
 
 mod current_version;
-pub(crate) mod enqueue;
 pub(crate) mod recovery;
 pub(crate) mod reencode;
 mod responses;
@@ -25,12 +24,12 @@ use quorum::{
 use tokio::time::{Instant, timeout};
 use types::{DataLocation, RecordHeader, RecordKind, SequenceNumber, VersionId, WriteSet};
 
-use crate::commit::enqueue::{CommitEntries, EntrySource};
 use crate::commit::reencode::{needs_reencoding, reencode};
 use crate::commit::responses::{IndexedResponse, PendingResponses};
 use crate::commit::rewrite::{first_extent, rebuild_shard_files};
 use crate::error::{Cause, Error};
 use crate::protocol::heal::HealDepth;
+use crate::queue::enqueue::{CommitEntries, EntrySource};
 use crate::record::version_mac::attach_mac;
 use crate::set::ErasureSet;
 use crate::set::key_locks::KeyGuard;

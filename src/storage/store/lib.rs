@@ -128,6 +128,7 @@ pub use protocol::write::{
     CompleteParams, DeleteOutput, DeleteParams, INLINE_MAX, NewUpload, Part, PutOutput, PutParams,
     PutPartParams, RetentionChange, Versioning,
 };
+pub use queue::handle::Queue;
 pub use record::metadata::{
     Checksum, ChecksumForm, ChecksumKind, ChecksumRequirement, Extent, ObjectMetadata,
 };
@@ -150,7 +151,6 @@ pub use store::healer::Healer;
 pub use store::mover::Mover;
 pub use store::multipart::Multipart;
 pub use store::multipart::listing::{AbortedPage, ListedUpload, UploadsPage, UploadsRequest};
-pub use store::queue::Queue;
 pub use store::reencoder::{ParityCandidate, ParityPage, Reencoder};
 pub use store::relocator::{RelocationObstacles, RelocationPass, RelocationPassStats, Relocator};
 pub use store::{Store, StoreConfig};

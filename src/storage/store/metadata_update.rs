@@ -7,7 +7,6 @@ use drive::KeySpace;
 use types::{DataLocation, ObjectLock, RecordHeader, RecordKind, SequenceNumber, VersionId};
 
 use crate::commit::CommitPayload;
-use crate::commit::enqueue::{ChangeSource, EntrySource};
 use crate::commit::recovery::{RecoveredKey, WaitFor};
 use crate::commit::reencode::{needs_reencoding, reencode_in_place};
 use crate::commit::rewrite::{check_extents_readable, reusing_files};
@@ -17,6 +16,7 @@ use crate::object::get::not_found_error;
 use crate::object::revision::check_revision;
 use crate::protocol::queue::{ChangeKind, CurrentVersion, EventContext};
 use crate::protocol::write::MetadataUpdate;
+use crate::queue::enqueue::{ChangeSource, EntrySource};
 use crate::record::location::{KeyLocation, UploadLocation};
 use crate::record::metadata::ObjectMetadata;
 use crate::record::receipt::ReceiptState;

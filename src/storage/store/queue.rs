@@ -1,9 +1,12 @@
 //! The durable queue: delivers the entries that were committed together with changes
 //! (`docs/internals/event-queue.md`).
 
+pub(crate) mod backlog;
 mod dead_letters;
 mod delivery;
 pub(crate) mod drives;
+pub(crate) mod enqueue;
+pub(crate) mod handle;
 mod manage;
 mod refill;
 mod supervisor;
@@ -20,7 +23,7 @@ use types::{Slot, SlotMask};
 
 use crate::namespaces::Namespaces;
 use crate::protocol::queue::{QueueProgress, TargetId, TargetStats};
-use crate::set::backlog::{Backlog, BacklogState};
+use crate::queue::backlog::{Backlog, BacklogState};
 use crate::set::namespace::Namespace;
 
 /// The durable queue of a store.

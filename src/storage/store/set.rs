@@ -3,7 +3,6 @@
 //! The submodules query the drives, and track leases, key locks, slow drives and the keys to heal.
 
 mod absence_proof;
-pub(crate) mod backlog;
 pub(crate) mod bucket_state;
 pub(crate) mod change_log;
 pub(crate) mod downloads;

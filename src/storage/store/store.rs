@@ -11,7 +11,6 @@ pub(crate) mod healer;
 mod layouts;
 pub(crate) mod mover;
 pub(crate) mod multipart;
-pub(crate) mod queue;
 mod receipts;
 pub(crate) mod reencoder;
 pub(crate) mod relocator;
@@ -51,10 +50,11 @@ use crate::protocol::write::{
     WriteParams,
 };
 use crate::queue::DurableQueue;
+use crate::queue::backlog::Backlog;
+use crate::queue::handle::Queue;
 use crate::record::location::{KeyLocation, locate_record};
 use crate::record::metadata::ObjectMetadata;
 use crate::set::ErasureSet;
-use crate::set::backlog::Backlog;
 use crate::set::downloads::Downloads;
 use crate::set::key_locks::KeyLocks;
 use crate::set::namespace::SharedResources;
@@ -68,7 +68,6 @@ use crate::store::expirer::Expirer;
 use crate::store::healer::Healer;
 use crate::store::mover::Mover;
 use crate::store::multipart::Multipart;
-use crate::store::queue::Queue;
 use crate::store::relocator::{Relocator, RelocatorState};
 
 /// The drives of a new store.

@@ -13,11 +13,11 @@ use types::{
 };
 
 use crate::commit::CommitPayload;
-use crate::commit::enqueue::EntrySource;
 use crate::commit::reencode::{needs_reencoding, reencode_in_place};
 use crate::commit::upload::is_referenced_part;
 use crate::error::Error;
 use crate::protocol::heal::HealDepth;
+use crate::queue::enqueue::EntrySource;
 use crate::record::metadata::{Extent, ObjectMetadata};
 use crate::set::key_locks::KeyGuard;
 use crate::set::leaseholder::Lease;

@@ -10,7 +10,6 @@ use types::{
     VersionId,
 };
 
-use crate::commit::enqueue::{ChangeSource, EntrySource};
 use crate::commit::recovery::{RecoveredKey, WaitFor, recover_key_presuming};
 use crate::commit::rewrite::shardless_payload;
 use crate::error::Error;
@@ -19,6 +18,7 @@ use crate::object::lock::Removal;
 use crate::protocol::preconditions::Preconditions;
 use crate::protocol::queue::{ChangeKind, ChangeOrigin, CurrentVersion};
 use crate::protocol::write::{DeleteOutput, DeleteParams, Versioning};
+use crate::queue::enqueue::{ChangeSource, EntrySource};
 use crate::record::location::KeyLocation;
 use crate::record::metadata::ObjectMetadata;
 use crate::record::receipt::Receipt;

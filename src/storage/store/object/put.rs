@@ -9,7 +9,6 @@ use quorum::{DriveMask, ProtocolRule, is_rule_disabled};
 use types::{DataId, DataLocation, RecordHeader, RecordKind, SequenceNumber, VersionId, WriteSet};
 
 use crate::commit::CommitPayload;
-use crate::commit::enqueue::{ChangeSource, EntrySource};
 use crate::commit::rewrite::{check_extents_readable, reusing_files};
 use crate::error::{Error, NOT_REUSABLE};
 use crate::object::foreign::{place_reserved_version, place_version};
@@ -17,6 +16,7 @@ use crate::protocol::heal::HealDepth;
 use crate::protocol::preconditions::Preconditions;
 use crate::protocol::queue::{ChangeKind, CurrentVersion};
 use crate::protocol::write::{PutOutput, StagedData, Versioning, WriteParams};
+use crate::queue::enqueue::{ChangeSource, EntrySource};
 use crate::record::location::KeyLocation;
 use crate::record::metadata::{Extent, ObjectMetadata};
 use crate::set::ErasureSet;

@@ -12,10 +12,10 @@ use types::ObjectKey;
 
 use crate::protocol::queue::{DeliveryOutcome, QueueConsumer, QueuedEntry, TargetId};
 use crate::queue::DurableQueue;
+use crate::queue::backlog::decode_body;
+use crate::queue::backlog::target::PendingEntry;
 use crate::queue::dead_letters::DeferError;
 use crate::queue::drives::read_bodies;
-use crate::set::backlog::decode_body;
-use crate::set::backlog::target::PendingEntry;
 use crate::set::fences::confirm_fence;
 
 /// How long the scheduler sleeps if nothing is due.

@@ -12,8 +12,8 @@ use crate::protocol::queue::{
     ListedQueueEntry, QueueAction, QueueReport, QueueSelection, TargetId,
 };
 use crate::queue::DurableQueue;
+use crate::queue::backlog::{BacklogState, decode_body};
 use crate::queue::refill::SpillScan;
-use crate::set::backlog::{BacklogState, decode_body};
 
 /// After this time, a request starts no further slot. The caller sends another for the rest.
 const REQUEST_BUDGET: Duration = Duration::from_secs(1);

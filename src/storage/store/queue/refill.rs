@@ -9,11 +9,11 @@ use types::{Epoch, Slot};
 
 use crate::protocol::queue::TargetId;
 use crate::queue::DurableQueue;
+use crate::queue::backlog::SpillLog;
+use crate::queue::backlog::target::in_slot;
+use crate::queue::backlog::target::window::Refill;
 use crate::queue::drives::{DRIVE_TIMEOUT, list_entries};
 use crate::queue::sync::{decide_record, wait_for_commits};
-use crate::set::backlog::SpillLog;
-use crate::set::backlog::target::in_slot;
-use crate::set::backlog::target::window::Refill;
 
 /// A scan of the spilled entries of a target. Its user must hold [`DurableQueue::rewrite_lock`], so
 /// that nothing else loads or removes them.

@@ -17,13 +17,13 @@ use types::{Slot, SlotMask};
 use crate::commit::recovery::{WaitFor, recover_key_presuming};
 use crate::namespaces::NamespaceMap;
 use crate::queue::DurableQueue;
+use crate::queue::backlog::target::in_slot;
+use crate::queue::backlog::{SpillLog, decode_body};
 use crate::queue::drives::{
     BODIES_PER_REQUEST, Copies, DRIVE_TIMEOUT, QueueListing, QueueListings, read_bodies,
     remove_entries, write_entries,
 };
 use crate::set::ErasureSet;
-use crate::set::backlog::target::in_slot;
-use crate::set::backlog::{SpillLog, decode_body};
 use crate::set::leaseholder::Lease;
 use crate::set::namespace::Namespace;
 

@@ -15,10 +15,10 @@ use crate::error::{Cause, Error};
 use crate::protocol::queue::{
     Change, ChangeKind, ChangeOrigin, CurrentVersion, EventContext, NewEntry, TargetId, WhenFull,
 };
+use crate::queue::backlog::encode_body;
 use crate::record::location::locate_record;
 use crate::record::metadata::ObjectMetadata;
 use crate::set::ErasureSet;
-use crate::set::backlog::encode_body;
 use crate::set::leaseholder::Lease;
 
 /// The backlog of a target is full. No change was sequenced.

@@ -14,9 +14,9 @@ use tokio::time::Instant;
 use types::{Slot, Timestamp};
 
 use crate::protocol::queue::{DeliveryLimits, QueueConsumer, TargetStats};
-use crate::set::backlog::dead_letters::DeadLetters;
-use crate::set::backlog::owners::{OwnerCounts, RoundRobin};
-use crate::set::backlog::spill::SlotSpill;
+use crate::queue::backlog::dead_letters::DeadLetters;
+use crate::queue::backlog::owners::{OwnerCounts, RoundRobin};
+use crate::queue::backlog::spill::SlotSpill;
 
 /// The total size of the bodies that stay in memory. Others are read from a drive for delivery.
 const CACHED_BYTES_MAX: usize = 16 << 20;

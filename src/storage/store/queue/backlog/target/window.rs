@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use types::{Slot, Timestamp};
 
 use super::{KeyId, TargetBacklog, key_of};
-use crate::set::backlog::spill::{Predecessor, SlotSpill};
+use crate::queue::backlog::spill::{Predecessor, SlotSpill};
 
 /// However many owners there are, each gets this fraction (1/N) of the window.
 const OWNER_MIN_DIVISOR: usize = 512;

@@ -31,7 +31,7 @@ const PURGE_RETRY_DELAY: Duration = Duration::from_millis(250);
 /// changes that failed with [`Error::Unavailable`].
 #[derive(Clone, Copy)]
 pub struct Queue<'a> {
-    pub(super) store: &'a Store,
+    pub(crate) store: &'a Store,
 }
 
 impl<'a> Queue<'a> {

@@ -21,7 +21,7 @@ use tokio::sync::Notify;
 use types::{BucketId, Epoch, Slot};
 
 use crate::protocol::queue::{QueueRules, TargetId};
-use crate::set::backlog::target::TargetBacklog;
+use crate::queue::backlog::target::TargetBacklog;
 use crate::set::namespace::Namespace;
 
 /// The entries that have been spilled since [`BacklogState::log_spills`] was called.
