@@ -74,8 +74,7 @@ impl Link {
             .is_some_and(|active| active.rule.delete_markers);
         if !sends_markers
             || !store
-                .queue()
-                .is_last_entry(TargetId(self.target), entry)
+                .is_last_queue_entry(TargetId(self.target), entry)
                 .await?
         {
             return Ok(());

@@ -29,13 +29,13 @@ use crate::commit::responses::{IndexedResponse, PendingResponses};
 use crate::commit::rewrite::{first_extent, rebuild_shard_files};
 use crate::error::{Cause, Error};
 use crate::protocol::heal::HealDepth;
-use crate::queue::enqueue::{CommitEntries, EntrySource};
 use crate::record::version_mac::attach_mac;
 use crate::set::ErasureSet;
 use crate::set::key_locks::KeyGuard;
 use crate::set::leaseholder::Lease;
 use crate::set::namespace::Namespace;
 use crate::set::position::Position;
+use crate::set::queue_hooks::{CommitEntries, EntrySource};
 use crate::set::write_set::STALL_TIMEOUT;
 use crate::shards::inline::KeyRef;
 use crate::shards::unstage::UnsentFiles;
@@ -130,13 +130,15 @@ impl ErasureSet {
             self.leaseholder
                 .mark_fully_replicated(lease.fence.slot, header.seq)
         };
-        let entries = self.prepare_entries(&record_key, &header, source);
+        let entries = self
+            .queue
+            .prepare_entries(self, &record_key, &header, source);
         let entries = entries.inspect_err(withdraw)?;
         unsent.keep();
         let pending = PendingCommit::send(self, Some(guard), lease, payload, entries);
         CommitHandle(Some(pending)).wait_for_quorum().await?;
         if let EntrySource::Change(source) = source {
-            self.report_committed(&record_key, &header, source);
+            self.queue.report_committed(&record_key, &header, source);
         }
         if was_unrepaired {
             self.counters.count_damage_change();
@@ -471,7 +473,8 @@ impl PendingCommit {
             let slot = self.lease.fence.slot;
             // First, because a repair removes the entries of a committed record unless they are
             // pending.
-            std::mem::take(&mut self.entries).publish(&self.set, self.lease, &self.replaced);
+            let (set, entries) = (&self.set, std::mem::take(&mut self.entries));
+            set.queue.publish(set, self.lease, entries, &self.replaced);
             self.set
                 .leaseholder
                 .mark_committed(slot, self.payload.record.header.seq);

@@ -22,7 +22,7 @@ use crate::protocol::messages::ExpiryWindow;
 use crate::protocol::preconditions::Preconditions;
 use crate::protocol::queue::{ChangeOrigin, EventContext, TargetId};
 use crate::protocol::write::{DeleteParams, Versioning};
-use crate::record::location::{KeyLocation, UploadLocation, locate_record};
+use crate::record::location::{KeyLocation, UploadLocation};
 use crate::record::metadata::ObjectMetadata;
 use crate::record::receipt::Receipt;
 use crate::set::key_locks::KeyGuard;
@@ -246,17 +246,7 @@ impl ErasureSet {
     /// Returns whether this process is the key's leaseholder, and cannot rule out queue entries or
     /// dead letters.
     fn may_have_entries(&self, loc: &KeyLocation, target: TargetId) -> bool {
-        if !self.leaseholder.holds(loc.slot) {
-            return false;
-        }
-        let located = locate_record(self.deployment, &loc.record_key);
-        let state = self.backlog.state.lock();
-        !state.is_loaded(loc.slot, self.id)
-            || located.is_none_or(|(_, _, location)| {
-                state.has_more_than(0, target, &location)
-                    || state.may_have_spilled(target, &location)
-                    || state.has_dead_letter(target, &location)
-            })
+        self.leaseholder.holds(loc.slot) && self.queue.may_have_entries(self, loc, target)
     }
 
     /// Returns a version's metadata, or `None` if it is corrupt or has just been replaced. Such a

@@ -25,11 +25,11 @@
 //!
 //! | Module | Subject |
 //! |---|---|
-//! | `store` | [`Store`], [`Multipart`], [`Healer`], [`Relocator`], [`Expirer`], [`Queue`]; routing |
+//! | `store` | [`Store`], [`Multipart`], [`Healer`], [`Relocator`], [`Expirer`]; routing |
 //! | `relocation` | Ownership and relocation of a key that has two sets |
 //! | `transfer` | Copying and deleting the data of a position that moves |
 //! | `heal` | Repair of a key, heal scans and damage resolution |
-//! | `queue` | Loading, delivery, repair and relocation of queue entries |
+//! | `queue` | [`Queue`]: creation, backlog, delivery, repair and relocation of queue entries |
 //! | `namespaces` | The namespace of each slot |
 //! | `parity` | Re-encoding of a stored version with another parity |
 //! | `expiry` | Lifecycle rules, applied to one key |
@@ -39,7 +39,7 @@
 //! | `object` | Lookup, put, delete, object lock and foreign versions within a set |
 //! | `commit` | Quorum commits and recovery reads |
 //! | `shards` | Staging and reading of shards |
-//! | `set` | The rows, drives, leases, locks and queues of a namespace; the queue backlog |
+//! | `set` | The rows, drives, leases, locks and heal queue of a namespace |
 //! | `counters` | Metrics |
 //! | `protocol` | Parameters, results and forwarded messages |
 //! | `record`, `encoding` | Record metadata and location; erasure coding and digests |
@@ -118,17 +118,18 @@ pub use protocol::parity::ParityLimits;
 pub use protocol::partition::PartitionId;
 pub use protocol::preconditions::{EtagPattern, ObjectMatch, Preconditions};
 pub use protocol::queue::{
-    BacklogLimit, Change, ChangeKind, ChangeOrigin, CurrentVersion, DeliveryLimits,
-    DeliveryOutcome, EventContext, ListedQueueEntry, NewEntry, PayloadSummary, QueueAction,
-    QueueConsumer, QueueProgress, QueueReport, QueueRules, QueueSelection, QueuedEntry, TargetId,
-    TargetStats, WhenFull,
+    BacklogLimit, Change, ChangeKind, ChangeOrigin, CurrentVersion, EventContext, ListedQueueEntry,
+    NewEntry, PayloadSummary, QueueAction, QueueReport, QueueRules, QueueSelection, TargetId,
+    WhenFull,
 };
 pub use protocol::transport::{ForwardError, ForwardFuture, ForwardTransport, NoPeers};
 pub use protocol::write::{
     CompleteParams, DeleteOutput, DeleteParams, INLINE_MAX, NewUpload, Part, PutOutput, PutParams,
     PutPartParams, RetentionChange, Versioning,
 };
+pub use queue::consumer::{DeliveryLimits, DeliveryOutcome, QueueConsumer, QueuedEntry};
 pub use queue::handle::Queue;
+pub use queue::stats::{QueueProgress, TargetStats};
 pub use record::metadata::{
     Checksum, ChecksumForm, ChecksumKind, ChecksumRequirement, Extent, ObjectMetadata,
 };

@@ -16,10 +16,10 @@ use crate::object::get::not_found_error;
 use crate::object::revision::check_revision;
 use crate::protocol::queue::{ChangeKind, CurrentVersion, EventContext};
 use crate::protocol::write::MetadataUpdate;
-use crate::queue::enqueue::{ChangeSource, EntrySource};
 use crate::record::location::{KeyLocation, UploadLocation};
 use crate::record::metadata::ObjectMetadata;
 use crate::record::receipt::ReceiptState;
+use crate::set::queue_hooks::{ChangeSource, EntrySource};
 use crate::set::{DriveResponses, ErasureSet};
 use crate::shards::inline::KeyRef;
 

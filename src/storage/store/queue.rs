@@ -1,14 +1,20 @@
 //! The durable queue: delivers the entries that were committed together with changes
 //! (`docs/internals/event-queue.md`).
+//!
+//! The queue uses erasure sets and recovery reads, so those cannot import it. They call it through
+//! [`QueueHooks`](crate::set::queue_hooks::QueueHooks), which `enqueue` implements. The types in
+//! their parameters and messages are in `protocol::queue`.
 
 pub(crate) mod backlog;
+pub(crate) mod consumer;
 mod dead_letters;
 mod delivery;
 pub(crate) mod drives;
-pub(crate) mod enqueue;
+mod enqueue;
 pub(crate) mod handle;
 mod manage;
 mod refill;
+pub(crate) mod stats;
 mod supervisor;
 pub(crate) mod sync;
 
@@ -19,15 +25,20 @@ use drive::QueueEntryId;
 use futures_util::future::{join_all, join4};
 use quorum::{ProtocolRule, is_rule_disabled};
 use tokio::sync::{Mutex, Notify};
-use types::{Slot, SlotMask};
+use types::{DeploymentId, Slot, SlotMask};
 
 use crate::namespaces::Namespaces;
-use crate::protocol::queue::{QueueProgress, TargetId, TargetStats};
+use crate::protocol::queue::TargetId;
 use crate::queue::backlog::{Backlog, BacklogState};
-use crate::set::namespace::Namespace;
+use crate::queue::consumer::QueuedEntry;
+use crate::queue::stats::{QueueProgress, TargetStats};
+use crate::set::namespace::{Namespace, SharedResources};
+use crate::set::services::StoreServices;
 
 /// The durable queue of a store.
 pub(crate) struct DurableQueue {
+    deployment: DeploymentId,
+    services: Arc<StoreServices>,
     namespaces: Arc<Namespaces>,
     pub(crate) backlog: Arc<Backlog>,
     /// Held for a namespace while its entries are scanned or removed. A scan would otherwise load an entry
@@ -56,8 +67,14 @@ impl Drop for ConsumersGuard {
 }
 
 impl DurableQueue {
-    pub(crate) fn new(namespaces: &Arc<Namespaces>, backlog: Arc<Backlog>) -> Self {
+    pub(crate) fn new(
+        namespaces: &Arc<Namespaces>,
+        backlog: Arc<Backlog>,
+        shared: &SharedResources,
+    ) -> Self {
         Self {
+            deployment: shared.deployment,
+            services: Arc::clone(&shared.services),
             namespaces: Arc::clone(namespaces),
             backlog,
             namespace_locks: (0..Slot::NAMESPACES).map(|_| Mutex::new(())).collect(),
@@ -115,6 +132,22 @@ impl DurableQueue {
             && self
                 .namespaces_of(id)
                 .all(|namespace| namespace.leaseholder.holds(id.change.slot))
+    }
+
+    /// See [`Store::is_last_queue_entry`](crate::Store::is_last_queue_entry). The caller must hold
+    /// the key's lock.
+    pub(crate) fn is_last_entry(&self, target: TargetId, entry: &QueuedEntry) -> bool {
+        let location = placement::locate(self.deployment, entry.bucket, &entry.key);
+        let state = self.backlog.state.lock();
+        // The end of the lease removes all entries from this node's backlog.
+        let has_more_than = |count| state.has_more_than(count, target, &location);
+        if state.continues_on_drives(target, &location) {
+            false
+        } else if entry.is_dead_letter {
+            state.has_dead_letter(target, &location) && !has_more_than(0)
+        } else {
+            has_more_than(0) && !has_more_than(1)
+        }
     }
 
     /// Removes an entry from the backlog, and soon from the drives.

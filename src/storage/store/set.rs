@@ -22,6 +22,7 @@ pub(crate) mod namespace;
 pub(crate) mod position;
 mod presumption;
 mod query;
+pub(crate) mod queue_hooks;
 pub(crate) mod rebuilt;
 pub(crate) mod repair_budget;
 mod rescan;

@@ -44,13 +44,14 @@ use crate::protocol::UNEXPECTED_MESSAGE;
 use crate::protocol::foreign::ForeignMetadata;
 use crate::protocol::messages::{ForwardedResponse, KeyOp, StagedVersion};
 use crate::protocol::preconditions::Preconditions;
-use crate::protocol::queue::EventContext;
+use crate::protocol::queue::{EventContext, TargetId};
 use crate::protocol::write::{
     DeleteOutput, DeleteParams, MetadataUpdate, PutOutput, PutParams, RetentionChange, StagedData,
     WriteParams,
 };
 use crate::queue::DurableQueue;
 use crate::queue::backlog::Backlog;
+use crate::queue::consumer::QueuedEntry;
 use crate::queue::handle::Queue;
 use crate::record::location::{KeyLocation, locate_record};
 use crate::record::metadata::ObjectMetadata;
@@ -116,14 +117,15 @@ impl Store {
             parity,
             membership,
         } = config;
+        let backlog = Arc::new(Backlog::new(
+            services.queue_rules.clone(),
+            services.queue_window_len,
+        ));
         let shared = SharedResources {
             deployment,
             drives: Arc::default(),
             last_issued: Arc::default(),
-            backlog: Arc::new(Backlog::new(
-                services.queue_rules.clone(),
-                services.queue_window_len,
-            )),
+            queue: Arc::<Backlog>::clone(&backlog),
             downloads: Arc::new(Downloads::new(services.upload_pool.capacity())),
             inline_budget: InlineBudget::new(services.inline_memory),
             md5: Arc::new(Md5Pool::new()),
@@ -139,7 +141,7 @@ impl Store {
         let namespaces = Arc::new(Namespaces::new(Arc::clone(&current)));
         let store = Self {
             deployment,
-            queue: Arc::new(DurableQueue::new(&namespaces, Arc::clone(&shared.backlog))),
+            queue: Arc::new(DurableQueue::new(&namespaces, backlog, &shared)),
             namespaces,
             applied: parking_lot::Mutex::new(AppliedLayout { current, parity }),
             relocation_locks: KeyLocks::new(),
@@ -196,7 +198,25 @@ impl Store {
 
     /// Returns the handle for the durable queue.
     pub fn queue(&self) -> Queue<'_> {
-        Queue { store: self }
+        Queue { queue: &self.queue }
+    }
+
+    /// Returns whether the key of an entry that is being delivered has no other pending one for a
+    /// target. Waits for a commit in flight, which readers can see before its entry is pending.
+    ///
+    /// # Errors
+    ///
+    /// [`Error::Unavailable`] if the key's lock is not available.
+    pub fn is_last_queue_entry<'a>(
+        &'a self,
+        target: TargetId,
+        entry: &'a QueuedEntry,
+    ) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async move {
+            let (loc, set) = self.locate_object(entry.bucket, &entry.key).await?;
+            let _guard = set.leaseholder.lock(&loc.record_key).await?;
+            Ok(self.queue.is_last_entry(target, entry))
+        })
     }
 
     /// Returns the handle for relocation between namespaces.

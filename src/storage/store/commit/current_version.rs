@@ -54,7 +54,7 @@ impl ErasureSet {
 
     fn needs_current_version(&self, loc: &KeyLocation) -> bool {
         let bucket = loc.record_key.bucket();
-        let rules = self.backlog.rules_for(bucket);
+        let rules = self.queue.rules_for(bucket);
         rules
             .iter()
             .any(|rules| rules.needs_current_version(bucket))

@@ -17,10 +17,10 @@ use crate::commit::reencode::{needs_reencoding, reencode_in_place};
 use crate::commit::upload::is_referenced_part;
 use crate::error::Error;
 use crate::protocol::heal::HealDepth;
-use crate::queue::enqueue::EntrySource;
 use crate::record::metadata::{Extent, ObjectMetadata};
 use crate::set::key_locks::KeyGuard;
 use crate::set::leaseholder::Lease;
+use crate::set::queue_hooks::EntrySource;
 use crate::set::repair_budget::RepairBudget;
 use crate::set::{DriveResponses, ErasureSet};
 use crate::shards::inline::{self, KeyRef};
@@ -52,7 +52,10 @@ pub(crate) async fn recommit(
         record_key: Arc::clone(record_key),
         slot,
     };
-    let entries = set.interrupted_entries(record_key, header, sources).await?;
+    let entries = set
+        .queue
+        .interrupted_entries(set, record_key, header, sources);
+    let entries = entries.await?;
     let commit = |payload| {
         set.commit_with_entries(
             guard.clone(),

@@ -18,12 +18,12 @@ use crate::object::lock::Removal;
 use crate::protocol::preconditions::Preconditions;
 use crate::protocol::queue::{ChangeKind, ChangeOrigin, CurrentVersion};
 use crate::protocol::write::{DeleteOutput, DeleteParams, Versioning};
-use crate::queue::enqueue::{ChangeSource, EntrySource};
 use crate::record::location::KeyLocation;
 use crate::record::metadata::ObjectMetadata;
 use crate::record::receipt::Receipt;
 use crate::set::key_locks::KeyGuard;
 use crate::set::leaseholder::{LEASE_LOST, Lease};
+use crate::set::queue_hooks::{ChangeSource, EntrySource};
 use crate::set::{DriveResponses, ErasureSet};
 
 /// Returns whether `delete` removes the version that it selected, instead of hiding it.
@@ -215,7 +215,7 @@ impl ErasureSet {
         let removed = selected.filter(|_| header.kind == RecordKind::Tombstone);
         let mut metadata = None;
         if let Some((removed, responses)) = removed
-            && !self.backlog.rules_for(loc.record_key.bucket()).is_empty()
+            && !self.queue.rules_for(loc.record_key.bucket()).is_empty()
             && let Ok(record) = Box::pin(self.load_record(loc, removed, responses)).await
         {
             metadata = ObjectMetadata::decode(&record.metadata).ok().map(Box::new);

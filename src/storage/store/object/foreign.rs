@@ -266,7 +266,7 @@ impl ErasureSet {
         let is_sent_back = delete.preconditions.foreign_origin().is_none()
             && context.is_none_or(|context| context.origin == ChangeOrigin::Client)
             && removed.is_some_and(RecordHeader::is_replica)
-            && !self.backlog.removal_targets(bucket).is_empty();
+            && !self.queue.removal_targets(bucket).is_empty();
         let local = is_sent_back.then_some((ForeignOrigin::Replica, delete.now));
         if let Some((origin, time)) = signed_removal(&delete.preconditions).or(local) {
             tombstone.modified = time;
@@ -289,17 +289,7 @@ impl ErasureSet {
         if !is_retainable_tombstone(header) {
             return Ok(false);
         }
-        let targets = self.backlog.removal_targets(key.bucket());
-        if targets.is_empty() {
-            return Ok(false);
-        }
-        let change = self.change_id(key, header.seq)?;
-        let state = self.backlog.state.lock();
-        if !state.is_loaded(change.slot, self.id) {
-            return Err(Error::Unavailable(Cause::QueueNotLoaded));
-        }
-        let is_queued = |target| state.may_have_change(target, change);
-        Ok(targets.into_iter().any(is_queued))
+        self.queue.is_removal_queued(self, key, header.seq)
     }
 
     /// Returns whether a tombstone must not be collected yet, because a delayed or repeated request

@@ -16,12 +16,12 @@ use crate::protocol::heal::HealDepth;
 use crate::protocol::preconditions::Preconditions;
 use crate::protocol::queue::{ChangeKind, CurrentVersion};
 use crate::protocol::write::{PutOutput, StagedData, Versioning, WriteParams};
-use crate::queue::enqueue::{ChangeSource, EntrySource};
 use crate::record::location::KeyLocation;
 use crate::record::metadata::{Extent, ObjectMetadata};
 use crate::set::ErasureSet;
 use crate::set::key_locks::KeyGuard;
 use crate::set::leaseholder::{LEASE_LOST, Lease};
+use crate::set::queue_hooks::{ChangeSource, EntrySource};
 use crate::shards::inline::KeyRef;
 use crate::shards::unstage::{UnstageGuard, may_have_been_sent};
 

@@ -1,11 +1,8 @@
-//! The interface of the durable queue: the rules that fill it, the consumers that drain it, and its
-//! statistics.
-
-use std::future::ready;
+//! Changes and the rules that select their queue entries, and the operator's actions that nodes
+//! forward to each other.
 
 use bytes::Bytes;
-use futures_util::future::BoxFuture;
-use types::{BucketId, Epoch, ObjectKey, RecordHeader, Slot, Timestamp};
+use types::{BucketId, RecordHeader, Timestamp};
 
 use crate::record::metadata::ObjectMetadata;
 
@@ -107,7 +104,7 @@ pub enum WhenFull {
     /// The change fails with [`Cause::QueueFull`](crate::Cause::QueueFull).
     Refuse,
     /// The change succeeds without an entry. It is counted, and reported through
-    /// [`QueueConsumer::handle_overflow`].
+    /// [`QueueConsumer::handle_overflow`](crate::QueueConsumer::handle_overflow).
     Drop,
 }
 
@@ -170,95 +167,6 @@ pub trait QueueRules: Send + Sync + 'static {
     /// Returns the name of a target, or `None` if it is not configured. The entries of a target
     /// that no rules name are removed.
     fn target_name(&self, target: TargetId) -> Option<String>;
-}
-
-/// An entry that is being delivered.
-#[derive(Debug, Clone)]
-pub struct QueuedEntry {
-    /// The object's bucket, which may have been deleted since.
-    pub bucket: BucketId,
-    /// The object key.
-    pub key: ObjectKey,
-    /// Wall-clock time of the change.
-    pub queued_at: Timestamp,
-    /// How often its delivery ended in [`DeliveryOutcome::Retry`] under the current lease.
-    pub attempts: u32,
-    /// Whether it is a dead letter. Later changes of its key may then have been delivered.
-    pub is_dead_letter: bool,
-    /// The content of [`NewEntry::payload`].
-    pub payload: Bytes,
-}
-
-/// The result of delivering one entry. The texts are logged and shown to operators.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub enum DeliveryOutcome {
-    /// The target has acknowledged the entry.
-    Delivered,
-    /// The target is down. All of its deliveries pause.
-    Unavailable(String),
-    /// This entry failed and is tried again later. Only the later entries of its key wait.
-    Retry(String),
-    /// Like `Retry`, but the target objects to this particular entry. If that repeats, the entry
-    /// becomes a dead letter.
-    Refused(String),
-    /// Delivery failed, and the entry is kept as a dead letter immediately.
-    Deferred {
-        /// Why it failed.
-        reason: String,
-        /// Identifies what its delivery achieves. The entry replaces the earlier dead letters of
-        /// its key that have the same subject.
-        subject: u64,
-    },
-    /// The entry can never be delivered. It is removed.
-    Rejected(String),
-}
-
-/// How many entries one node passes to a consumer at a time.
-#[derive(Debug, Clone, Copy)]
-pub struct DeliveryLimits {
-    /// The maximum number of entries per call.
-    pub batch_len: usize,
-    /// The maximum number of concurrent calls.
-    pub concurrency: usize,
-}
-
-/// Delivers the entries of one target.
-pub trait QueueConsumer: Send + Sync + 'static {
-    /// Returns the limits for calls of [`Self::deliver`].
-    fn limits(&self) -> DeliveryLimits;
-
-    /// Returns how many dead letters one owner may have on one node. Further refused entries stay
-    /// in the backlog.
-    fn dead_letters_max(&self) -> u64 {
-        0
-    }
-
-    /// Returns whether the queue retries dead letters automatically.
-    ///
-    /// The delay starts at one hour and doubles up to one day. A change of the leaseholder or
-    /// consumer also triggers a retry.
-    fn retries_dead_letters(&self) -> bool {
-        false
-    }
-
-    /// Delivers entries and returns their outcomes in the same order. An entry without one is
-    /// retried.
-    ///
-    /// All entries in flight have different keys. The queue sets no deadline.
-    fn deliver<'a>(&'a self, entries: &'a [QueuedEntry]) -> BoxFuture<'a, Vec<DeliveryOutcome>>;
-
-    /// Reports that committed changes have no entry, because of [`WhenFull::Drop`] or because the
-    /// drives have lost it. The call is repeated, on another node if necessary, until it returns
-    /// `true`.
-    fn handle_overflow(&self) -> BoxFuture<'_, bool> {
-        Box::pin(ready(true))
-    }
-
-    /// Reports that a deferred entry does not fit among the dead letters. It is removed if this
-    /// returns `true`, and otherwise stays pending.
-    fn give_up<'a>(&'a self, _entry: &'a QueuedEntry) -> BoxFuture<'a, bool> {
-        Box::pin(ready(false))
-    }
 }
 
 /// What a payload reports.
@@ -324,50 +232,4 @@ pub struct ListedQueueEntry {
     pub event: String,
     /// Whether the entry is a dead letter.
     pub is_dead_letter: bool,
-}
-
-/// What one node has yet to deliver to some targets, at one instant.
-#[derive(Debug, Clone)]
-pub struct QueueProgress {
-    /// The slots whose entries the node has loaded, and the leases under which it has.
-    pub leases: Vec<(Slot, Epoch)>,
-    /// The number of pending entries.
-    pub pending: u64,
-    /// No pending entry or unreported overflow is older than this. `None` if there is none.
-    pub oldest: Option<Timestamp>,
-    /// The targets that have dead letters, and their number.
-    pub dead_letters: Vec<(TargetId, u64)>,
-}
-
-/// The backlog of a target, and its counters since the process started.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub struct TargetStats {
-    /// The target.
-    pub target: TargetId,
-    /// Its name. Empty if it has been removed.
-    pub name: String,
-    /// Entries that are waiting or in flight.
-    pub pending: u64,
-    /// When the oldest of them was queued, rounded down to a second.
-    pub oldest: Option<Timestamp>,
-    /// The highest number of pending entries that one owner has on one node.
-    pub owner_pending_max: u64,
-    /// The pending entries and dead letters of all owners but the largest, on the fullest node.
-    pub shared: u64,
-    /// Entries that the target kept refusing. They are not pending.
-    pub dead_letters: u64,
-    /// Entries that the target has acknowledged.
-    pub delivered: u64,
-    /// Failed attempts, which are repeated.
-    pub failed: u64,
-    /// Entries that can never be delivered.
-    pub rejected: u64,
-    /// Entries that did not fit in the backlog or were purged.
-    pub dropped: u64,
-    /// Changes that failed because the backlog was full.
-    pub refused: u64,
-    /// Whether deliveries pause because the target is down.
-    pub is_unavailable: bool,
-    /// The cause of the last failed attempt or rejected entry.
-    pub last_error: Option<String>,
 }

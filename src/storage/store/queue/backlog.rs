@@ -18,11 +18,10 @@ use drive::{ChangeId, QueueEntryId, QueueEntryKind, RecordKey};
 use parking_lot::Mutex;
 use placement::Location;
 use tokio::sync::Notify;
-use types::{BucketId, Epoch, Slot};
+use types::{Epoch, Slot};
 
 use crate::protocol::queue::{QueueRules, TargetId};
 use crate::queue::backlog::target::TargetBacklog;
-use crate::set::namespace::Namespace;
 
 /// The entries that have been spilled since [`BacklogState::log_spills`] was called.
 pub(crate) type SpillLog = Arc<Mutex<BTreeSet<QueueEntryId>>>;
@@ -73,20 +72,6 @@ impl Backlog {
             rules,
             grants: AtomicU64::new(0),
         }
-    }
-
-    /// Returns the rules that are interested in the changes of a bucket.
-    pub(crate) fn rules_for(&self, bucket: BucketId) -> Vec<&dyn QueueRules> {
-        let rules = self.rules.iter().map(Arc::as_ref);
-        rules.filter(|rules| rules.has_rules(bucket)).collect()
-    }
-
-    /// Returns the [`QueueRules::removal_targets`] of all rules.
-    pub(crate) fn removal_targets(&self, bucket: BucketId) -> Vec<TargetId> {
-        let rules = self.rules.iter();
-        rules
-            .flat_map(|rules| rules.removal_targets(bucket))
-            .collect()
     }
 
     /// Returns the name of a target, or `None` if it has been removed.
@@ -229,13 +214,6 @@ impl BacklogState {
     /// Returns whether [`Self::remove_later`] was called for an entry since the last removals.
     pub(crate) fn is_being_removed(&self, set: u16, id: &QueueEntryId) -> bool {
         self.removals.get(&set).is_some_and(|ids| ids.contains(id))
-    }
-}
-
-impl Namespace {
-    /// Returns whether this process maintains queue entries on the drives.
-    pub(crate) fn uses_queue(&self) -> bool {
-        !self.backlog.rules.is_empty()
     }
 }
 

@@ -10,10 +10,11 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, timeout_at};
 use types::ObjectKey;
 
-use crate::protocol::queue::{DeliveryOutcome, QueueConsumer, QueuedEntry, TargetId};
+use crate::protocol::queue::TargetId;
 use crate::queue::DurableQueue;
 use crate::queue::backlog::decode_body;
 use crate::queue::backlog::target::PendingEntry;
+use crate::queue::consumer::{DeliveryOutcome, QueueConsumer, QueuedEntry};
 use crate::queue::dead_letters::DeferError;
 use crate::queue::drives::read_bodies;
 use crate::set::fences::confirm_fence;

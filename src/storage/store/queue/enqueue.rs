@@ -1,4 +1,5 @@
-//! Creates the queue entries that are committed together with a record.
+//! Creates the queue entries that are committed together with a record, and answers the other
+//! calls of the operations on a key.
 
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -6,63 +7,29 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use drive::{ChangeId, QueueEntry, QueueEntryId, QueueEntryKind, QueueRead, RecordKey};
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use quorum::{DriveMask, ProtocolRule, is_rule_disabled};
 use tokio::time::timeout;
-use types::{ForeignOrigin, RecordHeader, SequenceNumber};
+use types::{BucketId, ForeignOrigin, RecordHeader, SequenceNumber};
 
 use crate::error::{Cause, Error};
 use crate::protocol::queue::{
-    Change, ChangeKind, ChangeOrigin, CurrentVersion, EventContext, NewEntry, TargetId, WhenFull,
+    Change, ChangeKind, ChangeOrigin, EventContext, NewEntry, QueueRules, TargetId, WhenFull,
 };
-use crate::queue::backlog::encode_body;
-use crate::record::location::locate_record;
-use crate::record::metadata::ObjectMetadata;
+use crate::queue::backlog::{Backlog, encode_body};
+use crate::record::location::{KeyLocation, locate_record};
 use crate::set::ErasureSet;
 use crate::set::leaseholder::Lease;
+use crate::set::queue_hooks::{ChangeSource, CommitEntries, EntrySource, QueueHooks};
 
 /// The backlog of a target is full. No change was sequenced.
-pub(crate) const QUEUE_FULL: Error = Error::Unavailable(Cause::QueueFull);
+const QUEUE_FULL: Error = Error::Unavailable(Cause::QueueFull);
 
 /// The maximum size in bytes of one payload, and of all payloads of a change.
 const PAYLOAD_LEN_MAX: usize = 64 << 10;
 const PAYLOADS_LEN_MAX: usize = 1 << 20;
 /// How long a recovery read waits for the entries of an interrupted commit.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
-
-/// The parts of a [`Change`] that its record does not show.
-#[derive(Clone, Copy)]
-pub(crate) struct ChangeSource<'a> {
-    pub(crate) kind: ChangeKind,
-    pub(crate) metadata: Option<&'a ObjectMetadata>,
-    pub(crate) removed: Option<&'a RecordHeader>,
-    pub(crate) current: &'a CurrentVersion,
-    pub(crate) context: Option<&'a EventContext>,
-    /// Set if the change is copied from another deployment. It overrides the context's origin.
-    pub(crate) foreign: Option<ForeignOrigin>,
-}
-
-/// Where the queue entries of a commit come from.
-///
-/// They are never derived from the record: the tombstone of a namespace move, for example, must not
-/// delete the object's replica.
-#[derive(Clone, Copy)]
-pub(crate) enum EntrySource<'a> {
-    /// The commit has no entries.
-    Nothing,
-    /// The rules select them.
-    Change(ChangeSource<'a>),
-    /// They belong to an interrupted commit that this one completes.
-    Carried(&'a [QueueEntry]),
-}
-
-/// The queue entries of a commit in flight.
-#[derive(Default)]
-pub(crate) struct CommitEntries {
-    pub(crate) entries: Vec<QueueEntry>,
-    /// The targets whose backlog had no room, each with the overflow marker that it joined.
-    dropped: Vec<(TargetId, Option<Arc<()>>)>,
-}
 
 impl<'a> ChangeSource<'a> {
     fn context(self) -> Cow<'a, EventContext> {
@@ -94,44 +61,22 @@ impl<'a> ChangeSource<'a> {
     }
 }
 
-impl CommitEntries {
-    /// Attaches the entries to the record with this sequence number.
-    pub(crate) fn set_seq(&mut self, seq: SequenceNumber) {
-        self.entries
-            .iter_mut()
-            .for_each(|entry| entry.id.change.seq = seq);
+impl QueueHooks for Backlog {
+    fn rules_for(&self, bucket: BucketId) -> Vec<&dyn QueueRules> {
+        let rules = self.rules.iter().map(Arc::as_ref);
+        rules.filter(|rules| rules.has_rules(bucket)).collect()
     }
 
-    /// Adds the entries to the backlog once their record is committed. Their copies under the
-    /// sequence numbers of `replaced` records are then obsolete.
-    pub(crate) fn publish(self, set: &ErasureSet, lease: Lease, replaced: &[SequenceNumber]) {
-        if self.entries.is_empty() && self.dropped.is_empty() {
-            return;
-        }
-        let mut state = set.backlog.state.lock();
-        for QueueEntry { mut id, body } in self.entries {
-            state.insert(lease.epoch, id, Some(body));
-            for seq in replaced {
-                id.change.seq = *seq;
-                state.remove_later(set.id, id);
-            }
-        }
-        for (target, _) in &self.dropped {
-            state.target(*target).count_overflow();
-        }
-        drop(state);
-        set.backlog.wake.notify_one();
+    fn removal_targets(&self, bucket: BucketId) -> Vec<TargetId> {
+        let rules = self.rules.iter();
+        rules
+            .flat_map(|rules| rules.removal_targets(bucket))
+            .collect()
     }
-}
 
-impl ErasureSet {
-    /// Returns the entries to commit with the record `header`.
-    ///
-    /// # Errors
-    ///
-    /// [`QUEUE_FULL`], among others. The record must then not be committed.
-    pub(crate) fn prepare_entries(
+    fn prepare_entries(
         &self,
+        set: &ErasureSet,
         record_key: &RecordKey,
         header: &RecordHeader,
         source: EntrySource<'_>,
@@ -144,21 +89,127 @@ impl ErasureSet {
                 prepared.set_seq(header.seq);
             }
             EntrySource::Change(source) => {
-                let rules = self.backlog.rules_for(record_key.bucket());
+                let rules = self.rules_for(record_key.bucket());
                 if !rules.is_empty() {
                     let context = source.context();
                     let change = source.to_change(record_key, header, &context);
                     let new = rules.iter().flat_map(|rules| rules.entries_for(&change));
-                    return self.admit_entries(record_key, &change, new.collect());
+                    return self.admit_entries(set, record_key, &change, new.collect());
                 }
             }
         }
         Ok(prepared)
     }
 
+    fn publish(
+        &self,
+        set: &ErasureSet,
+        lease: Lease,
+        committed: CommitEntries,
+        replaced: &[SequenceNumber],
+    ) {
+        if committed.entries.is_empty() && committed.dropped.is_empty() {
+            return;
+        }
+        let mut state = self.state.lock();
+        for QueueEntry { mut id, body } in committed.entries {
+            state.insert(lease.epoch, id, Some(body));
+            for seq in replaced {
+                id.change.seq = *seq;
+                state.remove_later(set.id, id);
+            }
+        }
+        for (target, _) in &committed.dropped {
+            state.target(*target).count_overflow();
+        }
+        drop(state);
+        self.wake.notify_one();
+    }
+
+    fn report_committed(
+        &self,
+        record_key: &RecordKey,
+        header: &RecordHeader,
+        source: ChangeSource<'_>,
+    ) {
+        for rules in self.rules_for(record_key.bucket()) {
+            rules.on_committed(&source.to_change(record_key, header, &source.context()));
+        }
+    }
+
+    fn interrupted_entries<'a>(
+        &'a self,
+        set: &'a ErasureSet,
+        record_key: &'a RecordKey,
+        header: &'a RecordHeader,
+        sources: DriveMask,
+    ) -> BoxFuture<'a, Result<Vec<QueueEntry>, Error>> {
+        Box::pin(async move {
+            if !set.uses_queue() || is_rule_disabled(ProtocolRule::QueueFollowsRecord) {
+                return Ok(Vec::new());
+            }
+            let read = QueueRead {
+                changes: vec![set.change_id(record_key, header.seq)?],
+                target: None,
+                membership: types::Epoch::default(),
+            };
+            let drives = sources.iter().filter_map(|index| set.drives.get(index));
+            let reads = drives.map(|drive| timeout(READ_TIMEOUT, drive.read_queue(read.clone())));
+            let results = join_all(reads).await;
+            // Damage is permanent, and must not block the key.
+            let is_final =
+                |result: &_| matches!(result, &Ok(Ok(_) | Err(drive::Error::Corrupt(_))));
+            if !results.iter().any(is_final) {
+                return Err(Error::Unavailable(Cause::ReadQuorum));
+            }
+            let found = results.into_iter().flatten().flatten().flatten();
+            let found: BTreeMap<_, _> = found.map(|entry| (entry.id, entry)).collect();
+            let state = self.state.lock();
+            // A pending entry is included, although that delivers it twice: it may be on too few
+            // drives to outlast this lease.
+            let undelivered = found
+                .iter()
+                .filter(|(id, _)| !state.is_being_removed(set.id, id));
+            Ok(undelivered.map(|(_, entry)| entry.clone()).collect())
+        })
+    }
+
+    fn is_removal_queued(
+        &self,
+        set: &ErasureSet,
+        record_key: &RecordKey,
+        seq: SequenceNumber,
+    ) -> Result<bool, Error> {
+        let targets = self.removal_targets(record_key.bucket());
+        if targets.is_empty() {
+            return Ok(false);
+        }
+        let change = set.change_id(record_key, seq)?;
+        let state = self.state.lock();
+        if !state.is_loaded(change.slot, set.id) {
+            return Err(Error::Unavailable(Cause::QueueNotLoaded));
+        }
+        let is_queued = |target| state.may_have_change(target, change);
+        Ok(targets.into_iter().any(is_queued))
+    }
+
+    fn may_have_entries(&self, set: &ErasureSet, loc: &KeyLocation, target: TargetId) -> bool {
+        let located = locate_record(set.deployment, &loc.record_key);
+        let state = self.state.lock();
+        !state.is_loaded(loc.slot, set.id)
+            || located.is_none_or(|(_, _, location)| {
+                state.has_more_than(0, target, &location)
+                    || state.may_have_spilled(target, &location)
+                    || state.has_dead_letter(target, &location)
+            })
+    }
+}
+
+impl Backlog {
     /// Applies the backlog limits to the entries that the rules selected.
     fn admit_entries(
         &self,
+        set: &ErasureSet,
         record_key: &RecordKey,
         change: &Change<'_>,
         new: Vec<NewEntry>,
@@ -171,7 +222,7 @@ impl ErasureSet {
         if lens.clone().any(|len| len > PAYLOAD_LEN_MAX) || lens.sum::<usize>() > PAYLOADS_LEN_MAX {
             return Err(Error::Unavailable(Cause::QueueEntryTooLarge));
         }
-        let change_id = self.change_id(record_key, change.header.seq)?;
+        let change_id = set.change_id(record_key, change.header.seq)?;
         // An operator must be able to free space while a target is down.
         let may_use_reserve = change.context.origin != ChangeOrigin::Lifecycle
             && matches!(
@@ -181,9 +232,9 @@ impl ErasureSet {
         for entry in new {
             let owner = entry.owner;
             let limit = entry.limit;
-            let mut state = self.backlog.state.lock();
+            let mut state = self.state.lock();
             let is_limited =
-                !limit.only_if_nearly_full || self.has_nearly_full_drive(&state.nearly_full);
+                !limit.only_if_nearly_full || set.has_nearly_full_drive(&state.nearly_full);
             let backlog = state.target(entry.target);
             let is_full = is_limited
                 && !backlog
@@ -216,7 +267,9 @@ impl ErasureSet {
         }
         Ok(admitted)
     }
+}
 
+impl ErasureSet {
     fn has_nearly_full_drive(&self, nearly_full: &BTreeSet<u16>) -> bool {
         if nearly_full.is_empty() {
             return false;
@@ -238,56 +291,5 @@ impl ErasureSet {
             key_hash: location.key_hash(),
             seq,
         })
-    }
-
-    /// Passes a committed change to the rules.
-    pub(crate) fn report_committed(
-        &self,
-        record_key: &RecordKey,
-        header: &RecordHeader,
-        source: ChangeSource<'_>,
-    ) {
-        for rules in self.backlog.rules_for(record_key.bucket()) {
-            rules.on_committed(&source.to_change(record_key, header, &source.context()));
-        }
-    }
-
-    /// Returns the entries that the drives in `sources` stored with an interrupted commit, unless
-    /// they have just been delivered.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::Unavailable`] if none of them responds.
-    pub(crate) async fn interrupted_entries(
-        &self,
-        record_key: &RecordKey,
-        header: &RecordHeader,
-        sources: DriveMask,
-    ) -> Result<Vec<QueueEntry>, Error> {
-        if !self.uses_queue() || is_rule_disabled(ProtocolRule::QueueFollowsRecord) {
-            return Ok(Vec::new());
-        }
-        let read = QueueRead {
-            changes: vec![self.change_id(record_key, header.seq)?],
-            target: None,
-            membership: types::Epoch::default(),
-        };
-        let drives = sources.iter().filter_map(|index| self.drives.get(index));
-        let reads = drives.map(|drive| timeout(READ_TIMEOUT, drive.read_queue(read.clone())));
-        let results = join_all(reads).await;
-        // Damage is permanent, and must not block the key.
-        let is_final = |result: &_| matches!(result, &Ok(Ok(_) | Err(drive::Error::Corrupt(_))));
-        if !results.iter().any(is_final) {
-            return Err(Error::Unavailable(Cause::ReadQuorum));
-        }
-        let found = results.into_iter().flatten().flatten().flatten();
-        let found: BTreeMap<_, _> = found.map(|entry| (entry.id, entry)).collect();
-        let state = self.backlog.state.lock();
-        // A pending entry is included, although that delivers it twice: it may be on too few drives
-        // to outlast this lease.
-        let undelivered = found
-            .iter()
-            .filter(|(id, _)| !state.is_being_removed(self.id, id));
-        Ok(undelivered.map(|(_, entry)| entry.clone()).collect())
     }
 }

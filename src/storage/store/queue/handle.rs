@@ -12,40 +12,39 @@ use types::{BucketId, Epoch, ObjectKey, SlotMask};
 use crate::error::{Cause, Error};
 use crate::protocol::codec::decode_response;
 use crate::protocol::messages::{ForwardedRequest, ForwardedResponse};
-use crate::protocol::queue::{
-    QueueAction, QueueConsumer, QueueProgress, QueueReport, QueueSelection, QueuedEntry, TargetId,
-    TargetStats,
-};
+use crate::protocol::queue::{QueueAction, QueueReport, QueueSelection, TargetId};
+use crate::queue::DurableQueue;
+use crate::queue::consumer::QueueConsumer;
+use crate::queue::stats::{QueueProgress, TargetStats};
 use crate::set::fences::confirm_fence;
 use crate::set::leaseholder::FENCED;
-use crate::store::Store;
 
 /// How long a purge or another action waits for slots that are changing their leaseholder.
 const PURGE_TIMEOUT: Duration = Duration::from_secs(10);
 const PURGE_RETRY_DELAY: Duration = Duration::from_millis(250);
 
-/// The durable queue of a store. Created by [`Store::queue`].
+/// The durable queue of a store. Created by [`Store::queue`](crate::Store::queue).
 ///
 /// Each acknowledged change reaches each target that the rules select at least once. The first
 /// deliveries of a key's changes are in order. Duplicates are possible, and so are entries of
 /// changes that failed with [`Error::Unavailable`].
 #[derive(Clone, Copy)]
 pub struct Queue<'a> {
-    pub(crate) store: &'a Store,
+    pub(crate) queue: &'a Arc<DurableQueue>,
 }
 
 impl<'a> Queue<'a> {
     /// Returns the task that loads, delivers and removes entries. It runs until it is dropped,
     /// which also drops the consumers.
     pub fn run(self) -> BoxFuture<'static, ()> {
-        Box::pin(Arc::clone(&self.store.queue).run())
+        Box::pin(Arc::clone(self.queue).run())
     }
 
     /// Adds, replaces or removes the consumer of a target. Its entries wait while it has none.
     /// Running deliveries continue.
     pub fn set_consumer(self, target: TargetId, consumer: Option<Arc<dyn QueueConsumer>>) {
         let consumer = consumer.map(|consumer| (Arc::clone(&consumer), consumer.limits()));
-        let backlog = &self.store.queue.backlog;
+        let backlog = &self.queue.backlog;
         let previous = backlog.state.lock().target(target).set_consumer(consumer);
         drop(previous);
         backlog.wake.notify_one();
@@ -54,13 +53,13 @@ impl<'a> Queue<'a> {
     /// Sets the numbers of the drives that are nearly full, on which
     /// [`BacklogLimit::only_if_nearly_full`](crate::BacklogLimit::only_if_nearly_full) depends.
     pub fn set_nearly_full_drives(self, drives: BTreeSet<u16>) {
-        self.store.queue.backlog.state.lock().nearly_full = drives;
+        self.queue.backlog.state.lock().nearly_full = drives;
     }
 
     /// Returns whether a drive that stores entries is nearly full.
     pub fn has_nearly_full_drive(self) -> bool {
-        let drives = self.store.queue.backlog.state.lock().nearly_full.clone();
-        let table = self.store.namespaces.snapshot().owner.rows.table();
+        let drives = self.queue.backlog.state.lock().nearly_full.clone();
+        let table = self.queue.namespaces.snapshot().owner.rows.table();
         let mut members = table.rows.iter().flat_map(|(row, _)| row.members.iter());
         members.any(|member| drives.contains(&member.number))
     }
@@ -68,7 +67,7 @@ impl<'a> Queue<'a> {
     /// Delivers this node's dead letters of a target now, if its consumer
     /// [retries them](QueueConsumer::retries_dead_letters).
     pub fn retry_dead_letters(self, target: TargetId) {
-        let backlog = &self.store.queue.backlog;
+        let backlog = &self.queue.backlog;
         backlog.state.lock().target(target).retry_dead_letters();
         backlog.wake.notify_one();
     }
@@ -76,52 +75,23 @@ impl<'a> Queue<'a> {
     /// Removes the delivered entries from the drives now. Call it before the drives close, or the
     /// next leaseholder delivers them again.
     pub fn flush(self) -> BoxFuture<'a, ()> {
-        Box::pin(self.store.queue.flush())
+        Box::pin(self.queue.flush())
     }
 
     /// Returns this node's statistics of the targets that it has a consumer or entries for.
     pub fn stats(self) -> Vec<TargetStats> {
-        self.store.queue.stats()
+        self.queue.stats()
     }
 
     /// Returns how far this node has delivered the entries of `targets`.
     pub fn progress(self, targets: &[TargetId]) -> QueueProgress {
-        self.store.queue.progress(targets)
-    }
-
-    /// Returns whether the key of an entry that is being delivered has no other pending one for a
-    /// target. Waits for a commit in flight, which readers can see before its entry is pending.
-    ///
-    /// # Errors
-    ///
-    /// [`Error::Unavailable`] if the key's lock is not available.
-    pub fn is_last_entry(
-        self,
-        target: TargetId,
-        entry: &'a QueuedEntry,
-    ) -> BoxFuture<'a, Result<bool, Error>> {
-        Box::pin(async move {
-            let (bucket, key) = (entry.bucket, &entry.key);
-            let (loc, set) = self.store.locate_object(bucket, key).await?;
-            let _guard = set.leaseholder.lock(&loc.record_key).await?;
-            let location = placement::locate(self.store.deployment, bucket, key);
-            let state = self.store.queue.backlog.state.lock();
-            // The end of the lease removes all entries from this node's backlog.
-            let has_more_than = |count| state.has_more_than(count, target, &location);
-            Ok(if state.continues_on_drives(target, &location) {
-                false
-            } else if entry.is_dead_letter {
-                state.has_dead_letter(target, &location) && !has_more_than(0)
-            } else {
-                has_more_than(0) && !has_more_than(1)
-            })
-        })
+        self.queue.progress(targets)
     }
 
     /// Returns the epoch of this node's lease on a key, if it has one according to its local state.
     pub fn lease_epoch(self, bucket: BucketId, key: &ObjectKey) -> Option<Epoch> {
-        let slot = placement::locate(self.store.deployment, bucket, key).slot;
-        let namespaces = self.store.namespaces.snapshot();
+        let slot = placement::locate(self.queue.deployment, bucket, key).slot;
+        let namespaces = self.queue.namespaces.snapshot();
         Some(namespaces.owner.leaseholder.lease(slot).ok()?.epoch)
     }
 
@@ -137,8 +107,8 @@ impl<'a> Queue<'a> {
         key: &'a ObjectKey,
     ) -> BoxFuture<'a, Result<Epoch, Error>> {
         Box::pin(async move {
-            let slot = placement::locate(self.store.deployment, bucket, key).slot;
-            let namespace = Arc::clone(&self.store.namespaces.snapshot().owner);
+            let slot = placement::locate(self.queue.deployment, bucket, key).slot;
+            let namespace = Arc::clone(&self.queue.namespaces.snapshot().owner);
             loop {
                 let lease = namespace.leaseholder.lease(slot)?;
                 match confirm_fence(&namespace.set(slot), lease.fence).await {
@@ -159,7 +129,7 @@ impl<'a> Queue<'a> {
     pub fn purge(self, target: TargetId) -> BoxFuture<'a, Result<u64, Error>> {
         Box::pin(async move {
             if !self
-                .store
+                .queue
                 .namespaces
                 .all()
                 .iter()
@@ -174,7 +144,7 @@ impl<'a> Queue<'a> {
                 let purged_before = purged_slots;
                 let remote = self.broadcast(ForwardedRequest::PurgeQueue(target));
                 let ((entries, slots), remote) =
-                    join(self.store.queue.purge(target, false), remote).await;
+                    join(self.queue.purge(target, false), remote).await;
                 total += entries;
                 purged_slots = purged_slots.or(slots);
                 for response in remote {
@@ -210,7 +180,7 @@ impl<'a> Queue<'a> {
         Box::pin(async move {
             let mut total = QueueReport::default();
             if !self
-                .store
+                .queue
                 .namespaces
                 .all()
                 .iter()
@@ -237,7 +207,7 @@ impl<'a> Queue<'a> {
                     open,
                 ));
                 let ((report, slots), mut responses) =
-                    join(self.store.queue.manage(action, &selection, open), remote).await;
+                    join(self.queue.manage(action, &selection, open), remote).await;
                 responses.push(ForwardedResponse::QueueReport(report, slots));
                 for response in responses {
                     if let ForwardedResponse::QueueReport(report, slots) = response {
@@ -261,7 +231,7 @@ impl<'a> Queue<'a> {
     /// Sends a request to all other live nodes, and returns the successful responses.
     async fn broadcast(self, request: ForwardedRequest) -> Vec<ForwardedResponse> {
         let responses = self
-            .store
+            .queue
             .services
             .transport
             .broadcast(request.to_proto())

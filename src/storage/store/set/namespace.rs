@@ -17,7 +17,6 @@ use crate::encoding::buffers::InlineBudget;
 use crate::encoding::md5::Md5Pool;
 use crate::encoding::parallel::HandoffBudget;
 use crate::protocol::partition::PartitionId;
-use crate::queue::backlog::Backlog;
 use crate::record::data_ids::DataIdGenerator;
 use crate::set::downloads::Downloads;
 use crate::set::drives::Drives;
@@ -29,6 +28,7 @@ use crate::set::leaseholder::{LastIssued, Lease, Leaseholder};
 use crate::set::member::Member;
 use crate::set::position::Position;
 use crate::set::presumption::PresumptionDelay;
+use crate::set::queue_hooks::QueueHooks;
 use crate::set::rebuilt::RebuiltPosition;
 use crate::set::repair_budget::RepairBudget;
 use crate::set::rescan::RescanSlots;
@@ -70,8 +70,8 @@ pub(crate) struct Namespace {
     pub(crate) inline_budget: InlineBudget,
     pub(crate) data_ids: DataIdGenerator,
     pub(crate) heal_queue: HealQueue,
-    /// The pending queue entries, which all namespaces share.
-    pub(crate) backlog: Arc<Backlog>,
+    /// The event queue, which all namespaces share.
+    pub(crate) queue: Arc<dyn QueueHooks>,
     pub(crate) under_replicated: UnderReplicated,
     pub(crate) unhealed: UnhealedKeys,
     pub(crate) extra_parity: parking_lot::Mutex<ExtraParity>,
@@ -111,7 +111,7 @@ pub(crate) struct SharedResources {
     pub(crate) drives: Arc<Drives>,
     pub(crate) last_issued: Arc<LastIssued>,
     pub(crate) inline_budget: InlineBudget,
-    pub(crate) backlog: Arc<Backlog>,
+    pub(crate) queue: Arc<dyn QueueHooks>,
     pub(crate) downloads: Arc<Downloads>,
     pub(crate) md5: Arc<Md5Pool>,
     pub(crate) handoff_budget: HandoffBudget,
@@ -181,7 +181,7 @@ impl Namespace {
             inline_budget: shared.inline_budget.clone(),
             data_ids: DataIdGenerator::default(),
             heal_queue: HealQueue::default(),
-            backlog: Arc::clone(&shared.backlog),
+            queue: Arc::clone(&shared.queue),
             under_replicated: UnderReplicated::default(),
             unhealed: UnhealedKeys::default(),
             extra_parity: parking_lot::Mutex::default(),
@@ -242,6 +242,11 @@ impl Namespace {
             slot,
             drives: Arc::clone(drives),
         })
+    }
+
+    /// Returns whether this process maintains queue entries on the drives.
+    pub(crate) fn uses_queue(&self) -> bool {
+        !self.services.queue_rules.is_empty()
     }
 
     /// Returns the number of positions in a row.

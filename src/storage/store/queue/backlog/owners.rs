@@ -5,7 +5,7 @@ use std::ops::Bound::{Excluded, Unbounded};
 
 use drive::QueueEntryId;
 
-use crate::protocol::queue::TargetStats;
+use crate::queue::stats::TargetStats;
 
 /// All owners but the largest share this many times the limit. Leaving out the largest ensures that
 /// no single owner can exhaust that room, even after a takeover has carried it past its own limit.

@@ -13,10 +13,11 @@ use support::{Backoff, LogLimiter};
 use tokio::time::Instant;
 use types::{Slot, Timestamp};
 
-use crate::protocol::queue::{DeliveryLimits, QueueConsumer, TargetStats};
 use crate::queue::backlog::dead_letters::DeadLetters;
 use crate::queue::backlog::owners::{OwnerCounts, RoundRobin};
 use crate::queue::backlog::spill::SlotSpill;
+use crate::queue::consumer::{DeliveryLimits, QueueConsumer};
+use crate::queue::stats::TargetStats;
 
 /// The total size of the bodies that stay in memory. Others are read from a drive for delivery.
 const CACHED_BYTES_MAX: usize = 16 << 20;
