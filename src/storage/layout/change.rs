@@ -204,6 +204,24 @@ impl Layout {
         change: &LayoutChange,
         context: &Context<'_>,
     ) -> Result<(), LayoutError> {
+        // Bootstrap and adoption accept a whole layout without checking it, and a change cannot be
+        // blamed for what such a layout breaks.
+        let must_hold = cfg!(debug_assertions)
+            && self.check_invariants(context.epoch).is_ok()
+            && !matches!(change, LayoutChange::Adopt(newer)
+                if newer.check_invariants(Epoch::from_u64(u64::MAX)).is_err());
+        let result = self.apply_unchecked(change, context);
+        if must_hold {
+            debug_assert_eq!(self.check_invariants(context.epoch), Ok(()), "{change:?}");
+        }
+        result
+    }
+
+    fn apply_unchecked(
+        &mut self,
+        change: &LayoutChange,
+        context: &Context<'_>,
+    ) -> Result<(), LayoutError> {
         let (epoch, generation) = (context.epoch.as_u64(), context.epoch.generation());
         let was_confirmed = self.is_confirmed(generation);
         match change {

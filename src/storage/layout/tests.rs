@@ -1,5 +1,7 @@
 //! Tests of the state machine, the duties of a node and the plans.
 
+mod invariants;
+
 use std::time::Duration;
 
 use placement::PlanError;
