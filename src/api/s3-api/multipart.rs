@@ -20,11 +20,11 @@ use crate::error::map_store_error;
 use crate::expiration::{expiration_of, with_abort_date, with_expiration};
 use crate::handler::{S3Handler, find_upload};
 use crate::metadata::{from_stored_checksum, from_stored_kind, to_stored_checksum, to_stored_kind};
+use crate::object::conditions::{check_preconditions, preconditions};
 use crate::object::lock::{check_new_lock, check_upload_retention};
+use crate::object::put::{check_write_len, new_metadata};
 use crate::object::quota::estimate_charge;
-use crate::object::{
-    check_preconditions, check_write_len, foreign, new_metadata, preconditions, with_version,
-};
+use crate::object::{foreign, with_version};
 use crate::quota::WriteCharge;
 use crate::replication_status::{initial_status, with_status};
 use crate::request::acl::authorize_public_completion;

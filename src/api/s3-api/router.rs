@@ -291,13 +291,13 @@ impl S3Handler {
             Op::ListObjects(op) => list::objects(self, &op, &req).await,
             Op::ListObjectsV2(op) => list::objects_v2(self, &op, &req).await,
             Op::ListObjectVersions(op) => list::versions(self, &op, &req).await,
-            Op::DeleteObjects(op) => object::delete_many(self, &op, req).await,
+            Op::DeleteObjects(op) => object::delete::delete_many(self, &op, req).await,
             // Handled before dispatch, because a form's credential is in its body.
             Op::PostObject(_) => Err(ErrorCode::InternalError.into()),
-            Op::GetObject(op) => object::get(self, &op, &req).await,
-            Op::HeadObject(op) => object::head(self, &op, &req).await,
-            Op::PutObject(op) => object::put(self, op, req).await,
-            Op::DeleteObject(op) => object::delete(self, &op, &req).await,
+            Op::GetObject(op) => object::read::get(self, &op, &req).await,
+            Op::HeadObject(op) => object::read::head(self, &op, &req).await,
+            Op::PutObject(op) => object::put::put(self, op, req).await,
+            Op::DeleteObject(op) => object::delete::delete(self, &op, &req).await,
             Op::CopyObject(op) => {
                 let handler = Arc::clone(self);
                 with_keep_alive(

@@ -175,7 +175,7 @@ async fn write_entry(
 ) -> Result<(), S3Error> {
     let op = authorize_entry(handler, req, archive, entry.object).await?;
     let body = RequestBody::for_archive_entry(entry.size, entry.data, req.body_state.clone())?;
-    Box::pin(object::write(handler, op, req, body))
+    Box::pin(object::put::write(handler, op, req, body))
         .await
         .map(drop)
 }

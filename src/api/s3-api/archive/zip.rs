@@ -21,7 +21,9 @@ use crate::download;
 use crate::error::map_store_error;
 use crate::events::publish_read;
 use crate::handler::S3Handler;
-use crate::object::{self, apply_response_overrides, check_overrides, load_sse};
+use crate::object::lookup::load_sse;
+use crate::object::read::{apply_response_overrides, check_overrides};
+use crate::object::{self};
 use crate::request::S3Request;
 use crate::request::authorization::{LISTING_KEYS, VersionTarget, authorize_version, look_up};
 use crate::response::{BodyError, ObjectBytes, S3Response};
@@ -176,7 +178,7 @@ async fn plan_read<'a>(
     if op.part_number.is_some() {
         return Err(ErrorCode::InvalidPartNumber.into());
     }
-    let (found, versioned) = object::find_with_frames(
+    let (found, versioned) = object::lookup::find_with_frames(
         handler,
         req,
         VersionTarget::new(&op.bucket, &op.key, op.version),
@@ -204,7 +206,7 @@ async fn plan_read<'a>(
         .first_raw()
         .unwrap_or("binary/octet-stream");
     let (range, response) =
-        object::plan_derived_read(op, member.size, &etag, modified, content_type)?;
+        object::read::plan_derived_read(op, member.size, &etag, modified, content_type)?;
     let response = object::with_version(response, versioned, archive.header.version);
     let response = sse::add_headers(response, archive.sse_mode.as_ref());
     Ok((

@@ -17,7 +17,7 @@ use crate::early_response::EarlyResponse;
 use crate::error::{map_store_error, map_write_error};
 use crate::handler::S3Handler;
 use crate::metadata::to_stored_checksum;
-use crate::object::read_first;
+use crate::object::lookup::read_first;
 use crate::request::S3Request;
 use crate::request::authorization::{Grant, VersionTarget};
 use crate::response::{ObjectBytes, S3Response};

@@ -12,9 +12,9 @@ use s3_types::{DeleteObject, ErrorCode, ObjectToDelete, S3Error, WriteConditions
 use store::{ListRequest, ListedVersion, VersionsRequest};
 use types::{BucketName, ObjectKey, VersionId};
 
-use super::{CONCURRENT_DELETES, delete_entry};
 use crate::error::map_store_error;
 use crate::handler::S3Handler;
+use crate::object::delete::{CONCURRENT_DELETES, delete_entry};
 use crate::request::S3Request;
 use crate::response::S3Response;
 

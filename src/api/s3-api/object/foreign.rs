@@ -13,8 +13,10 @@ use types::{BucketName, ForeignOrigin, NanoTimestamp, ObjectKey};
 
 use crate::error::map_store_error;
 use crate::handler::S3Handler;
+use crate::object::delete::{delete_one, delete_response};
 use crate::object::lock::{check_enabled, check_retention_update};
-use crate::object::{delete_one, delete_response, with_version, write};
+use crate::object::put::write;
+use crate::object::with_version;
 use crate::request::S3Request;
 use crate::request::authorization::{VersionTarget, check_version_not_denied, look_up};
 use crate::request::body::RequestBody;

@@ -100,7 +100,7 @@ pub(crate) async fn post(
     let file = FormFile::new(&form, &buffered, rest_len);
     check_length(file.size(), &lengths)?;
     body.switch_to_form_file(file, buffered.freeze(), &declared);
-    let (response, etag) = object::write(handler, op, &req, body).await?;
+    let (response, etag) = object::put::write(handler, op, &req, body).await?;
     Ok(success_response(
         response,
         &form,

@@ -7,8 +7,9 @@ use types::{Etag, ObjectKey, QuotaCharge, StorageClass, Timestamp, VersionId};
 
 use crate::expiration::{expiration_of, with_expiration};
 use crate::handler::S3Handler;
+use crate::object::conditions::check_preconditions;
 use crate::object::quota::estimate_charge;
-use crate::object::{check_preconditions, with_version};
+use crate::object::with_version;
 use crate::quota::{QuotaReservation, WriteCharge};
 use crate::replication_status::{initial_status, with_status};
 use crate::request::S3Request;

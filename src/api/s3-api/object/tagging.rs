@@ -6,7 +6,8 @@ use types::VersionId;
 
 use crate::error::map_store_error;
 use crate::handler::S3Handler;
-use crate::object::{delete_marker_error, find, with_version};
+use crate::object::lookup::find;
+use crate::object::{delete_marker_error, with_version};
 use crate::request::S3Request;
 use crate::request::authorization::VersionTarget;
 use crate::request::early_document::EarlyDocument;

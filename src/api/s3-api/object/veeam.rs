@@ -5,8 +5,8 @@ use futures_util::{StreamExt, stream};
 use s3_types::{Document, ErrorCode, ReadObject, S3Error};
 use types::Etag;
 
-use super::{apply_response_overrides, plan_derived_read};
 use crate::handler::S3Handler;
+use crate::object::read::{apply_response_overrides, plan_derived_read};
 use crate::request::S3Request;
 use crate::response::S3Response;
 
