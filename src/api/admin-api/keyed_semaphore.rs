@@ -1,16 +1,14 @@
 //! A semaphore for each key, such as a user or a client address.
 
-use std::collections::HashMap;
 use std::hash::Hash;
-use std::sync::{Arc, Weak};
 
-use parking_lot::Mutex;
+use support::WeakMap;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// Fair semaphores that exist only while a caller holds or awaits one of their permits.
 pub(crate) struct KeyedSemaphore<K> {
     permits: usize,
-    semaphores: Mutex<HashMap<K, Weak<Semaphore>>>,
+    semaphores: WeakMap<K, Semaphore>,
 }
 
 impl<K: Hash + Eq> KeyedSemaphore<K> {
@@ -18,29 +16,15 @@ impl<K: Hash + Eq> KeyedSemaphore<K> {
     pub(crate) fn new(permits: usize) -> Self {
         Self {
             permits,
-            semaphores: Mutex::default(),
+            semaphores: WeakMap::default(),
         }
     }
 
     /// Waits for a permit of `key`. The semaphores are never closed, so this returns `Some`.
     pub(crate) async fn acquire(&self, key: K) -> Option<OwnedSemaphorePermit> {
-        self.semaphore(key).acquire_owned().await.ok()
-    }
-
-    fn semaphore(&self, key: K) -> Arc<Semaphore> {
-        let mut semaphores = self.semaphores.lock();
-        if let Some(semaphore) = semaphores.get(&key).and_then(Weak::upgrade) {
-            return semaphore;
-        }
-        if semaphores.len() == semaphores.capacity() {
-            semaphores.retain(|_, semaphore| semaphore.strong_count() > 0);
-            // Spare capacity keeps the amortized cost of sweeping constant.
-            let live = semaphores.len();
-            semaphores.reserve(live);
-        }
-        let semaphore = Arc::new(Semaphore::new(self.permits));
-        semaphores.insert(key, Arc::downgrade(&semaphore));
-        semaphore
+        let create = || Semaphore::new(self.permits);
+        let semaphore = self.semaphores.get_or_create(key, create);
+        semaphore.acquire_owned().await.ok()
     }
 }
 
@@ -51,13 +35,12 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn only_keys_in_use_are_kept() {
+    async fn held_permit_blocks_only_its_key() {
         let keyed = KeyedSemaphore::new(1);
         let _held = keyed.acquire(0).await;
         for key in 1..1000 {
             assert!(keyed.acquire(key).await.is_some());
         }
-        assert!(keyed.semaphores.lock().len() < 20);
         assert!(keyed.acquire(0).now_or_never().is_none());
     }
 }

@@ -12,7 +12,7 @@ tokio::task_local! {
 /// The party that drive time is charged to. It affects only the order in which work is served.
 ///
 /// A spawned task does not inherit it. Spawn `IoOwner::current().scope(work)` for that.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct IoOwner(u64);
 
 impl IoOwner {

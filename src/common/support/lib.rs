@@ -8,6 +8,7 @@ mod rate_limit;
 mod s2;
 mod text_file;
 mod ticks;
+mod weak_map;
 
 pub use atomic_file::{AtomicFile, sync_parent, write_atomic};
 pub use backoff::Backoff;
@@ -19,3 +20,4 @@ pub use text_file::{
     check_decoded, decode_commented, decode_text, read_pem_file, read_text, read_text_file,
 };
 pub use ticks::{next_tick, tick};
+pub use weak_map::WeakMap;

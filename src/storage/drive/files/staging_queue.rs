@@ -1,15 +1,15 @@
 //! The async interface for staging: a bounded queue in front of a drive's writer threads.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
+use std::collections::VecDeque;
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use support::IoOwner;
+use support::{IoOwner, WeakMap};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tokio::time::timeout;
 use types::DataId;
@@ -45,9 +45,9 @@ pub(crate) struct StagingQueue {
     borrowed_bytes: usize,
     budget: Arc<Semaphore>,
     /// The budgets of the owners that are staging files.
-    owner_budgets: Mutex<BTreeMap<IoOwner, Weak<Semaphore>>>,
+    owner_budgets: WeakMap<IoOwner, Semaphore>,
     /// Cancellation flags of in-progress writes, by data ID.
-    cancellations: Mutex<HashMap<DataId, Weak<AtomicBool>>>,
+    cancellations: WeakMap<DataId, AtomicBool>,
     deadline: Duration,
 }
 
@@ -72,8 +72,8 @@ impl StagingQueue {
             pool,
             borrowed_bytes,
             budget,
-            owner_budgets: Mutex::default(),
-            cancellations: Mutex::default(),
+            owner_budgets: WeakMap::default(),
+            cancellations: WeakMap::default(),
             deadline,
         }
     }
@@ -111,36 +111,20 @@ impl StagingQueue {
 
     /// Cancels in-progress writes of `data`, which then fail with [`Error::NotStaged`].
     pub(crate) fn cancel(&self, data: DataId) {
-        let flag = self.cancellations.lock().remove(&data);
-        if let Some(is_cancelled) = flag.as_ref().and_then(Weak::upgrade) {
+        if let Some(is_cancelled) = self.cancellations.remove(&data) {
             is_cancelled.store(true, Ordering::Relaxed);
         }
     }
 
     /// Returns the cancellation flag for `data`, creating it if necessary.
     fn cancellation(&self, data: DataId) -> Arc<AtomicBool> {
-        let mut flags = self.cancellations.lock();
-        if let Some(flag) = flags.get(&data).and_then(Weak::upgrade) {
-            return flag;
-        }
-        if flags.len() == flags.capacity() {
-            flags.retain(|_, flag| flag.strong_count() > 0);
-        }
-        let flag = Arc::default();
-        flags.insert(data, Arc::downgrade(&flag));
-        flag
+        self.cancellations.get_or_create(data, AtomicBool::default)
     }
 
     /// Returns the budget of the current owner.
     fn owner_budget(&self) -> Arc<Semaphore> {
-        let (owner, mut budgets) = (IoOwner::current(), self.owner_budgets.lock());
-        if let Some(budget) = budgets.get(&owner).and_then(Weak::upgrade) {
-            return budget;
-        }
-        budgets.retain(|_, budget| budget.strong_count() > 0);
-        let budget = Arc::new(Semaphore::new(MAX_QUEUED_KIB as usize));
-        budgets.insert(owner, Arc::downgrade(&budget));
-        budget
+        let create = || Semaphore::new(MAX_QUEUED_KIB as usize);
+        self.owner_budgets.get_or_create(IoOwner::current(), create)
     }
 
     #[cfg(test)]
