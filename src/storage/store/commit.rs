@@ -229,17 +229,8 @@ enum CommitState {
 }
 
 /// Sends a record under its existing sequence number and waits for all responses, without retries.
-/// Returns the number of drives that stored it.
+/// Returns the number of drives that stored it, and those that rejected it as full.
 pub(crate) async fn replicate_record(
-    set: &Arc<ErasureSet>,
-    lease: Lease,
-    payload: CommitPayload,
-) -> u64 {
-    replicate_record_if_space(set, lease, payload).await.0
-}
-
-/// Like [`replicate_record`], and also returns the drives that rejected the record as full.
-pub(crate) async fn replicate_record_if_space(
     set: &Arc<ErasureSet>,
     lease: Lease,
     payload: CommitPayload,

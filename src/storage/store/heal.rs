@@ -653,7 +653,7 @@ impl HealTarget<'_> {
                         Rebuilder::Heal(responses),
                     )
                     .await?;
-                    repair.repaired = replicate_record(set, lease, payload).await;
+                    (repair.repaired, _) = replicate_record(set, lease, payload).await;
                 }
             }
             HealPlan::Unrecoverable { .. } => repair.lost = true,

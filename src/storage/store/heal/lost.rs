@@ -187,7 +187,7 @@ impl HealTarget<'_> {
         repair.stale = repair.stale.union(missing).union(awaited);
         if self.mode == HealMode::Repair && !missing.is_empty() && repair.repaired == 0 {
             let payload = self.without_shards(responses, header, missing).await?;
-            repair.repaired = replicate_record(self.set, lease, payload).await;
+            (repair.repaired, _) = replicate_record(self.set, lease, payload).await;
         }
         Ok(repair)
     }

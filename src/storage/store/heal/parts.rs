@@ -8,7 +8,7 @@ use quorum::{DecidedRecord, DriveMask, HealPlan, ShardHealth};
 use types::{DataLocation, Geometry, RecordKind};
 
 use crate::commit::rewrite::rebuild_shard_files;
-use crate::commit::{CommitPayload, replicate_record_if_space};
+use crate::commit::{CommitPayload, replicate_record};
 use crate::error::Error;
 use crate::heal::{HealMode, HealTarget};
 use crate::record::metadata::{Extent, ObjectMetadata};
@@ -149,7 +149,7 @@ impl HealTarget<'_> {
                 inline: vec![None; set.len()],
                 ready,
             };
-            let (stored, full) = replicate_record_if_space(set, lease, payload).await;
+            let (stored, full) = replicate_record(set, lease, payload).await;
             repair.repaired = stored;
             // After other failures the commit may still take effect, and would then lack its files.
             for (data, drives) in sent {

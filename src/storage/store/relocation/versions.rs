@@ -654,7 +654,7 @@ impl KeyRelocation {
         header.prev = target.predecessor_of(header);
         header.seq = seq;
         copy.mark_sent();
-        let written = replicate_record(&self.target, lease, copy.payload).await;
+        let (written, _) = replicate_record(&self.target, lease, copy.payload).await;
         (usize::try_from(written) == Ok(self.target.len()))
             .then_some(())
             .ok_or(DESTINATION_DEGRADED)
