@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use admin_types::tenants::Scope;
 use drive::FormatLevel;
 use lifecycle::Rules;
 use s3_types::{
     CorsRule, NotificationRule, ObjectOwnership, PublicAccessBlock, VersioningExclusions, Website,
 };
 use serde::{Deserialize, Serialize};
+use stored_types::tenants::Scope;
 use types::{BucketId, Epoch, ObjectLockConfig};
 
 use crate::command::Command;

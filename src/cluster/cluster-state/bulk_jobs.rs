@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use admin_types::bulk::{BulkProgress, BulkRequest, BulkState};
 use serde::{Deserialize, Serialize};
+use stored_types::bulk::{BulkProgress, BulkRequest, BulkState};
 use types::Slot;
 
 use crate::command_error::CommandError;
@@ -252,7 +252,7 @@ fn make_room(jobs: &mut BulkJobs, caller: &JobCaller) {
 
 #[cfg(test)]
 mod tests {
-    use admin_types::bulk::BulkAction;
+    use stored_types::bulk::BulkAction;
 
     use super::*;
     use crate::Command;

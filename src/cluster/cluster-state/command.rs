@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use admin_types::tenants::{RateLimit, Scope};
 use auth::SessionKey;
 use drive::FormatLevel;
 use layout::{Layout, LayoutChange};
 use rollout::RolloutState;
 use serde::{Deserialize, Serialize};
+use stored_types::tenants::{RateLimit, Scope};
 use types::BucketId;
 
 use crate::buckets::{BucketSetting, Encryption, Versioning};

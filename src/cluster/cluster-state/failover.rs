@@ -5,8 +5,8 @@
 
 use std::sync::atomic::Ordering::Relaxed;
 
-use admin_types::standby::{Promotion, SiteRole};
 use drive::FormatLevel;
+use stored_types::standby::{Promotion, SiteRole};
 
 use crate::credential::Credential;
 use crate::handle::ClusterState;

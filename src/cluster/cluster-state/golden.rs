@@ -313,7 +313,7 @@ fn import_record_keeps_its_fields_and_is_replaced_only_by_its_successor() {
     }
     let phases = r#"["none","importing","incomplete","complete","merging","freeing","freed"]"#;
     assert_preserves(
-        &parse::<Vec<admin_types::import::ImportPhase>>(phases),
+        &parse::<Vec<stored_types::import::ImportPhase>>(phases),
         phases,
     );
 }

@@ -4,10 +4,10 @@
 use std::collections::BTreeSet;
 use std::num::NonZeroU64;
 
-use admin_types::tenants::{RateLimit, RateLimits, Scope};
 use auth::{Grantee, GranteeKind, end_grants, may_name_grantee};
 use drive::FormatLevel;
 use futures_util::future::BoxFuture;
+use stored_types::tenants::{RateLimit, RateLimits, Scope};
 use types::{BucketName, Epoch};
 
 use crate::command::Command;

@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use admin_types::links::{LINK_ACCOUNT_NAME, LinkTarget};
 pub(crate) use federated::provider_of;
 pub use federated::{FederatedGrant, FederatedRevocations};
 pub use ldap::{LookupFailure, LookupOutcome, Suspension, is_distinguished_name};
@@ -13,6 +12,7 @@ pub use link_policy::link_policy;
 use serde::{Deserialize, Serialize};
 use sessions::KindRevocations;
 pub use sessions::RevocationTarget;
+use stored_types::links::{LINK_ACCOUNT_NAME, LinkTarget};
 use types::BucketName;
 
 use crate::command_error::CommandError;

@@ -1,8 +1,7 @@
 //! The record of the import of MinIO's drives (`docs/internals/replication.md`).
 
-use admin_types::buckets::MIGRATION_BUCKET;
-use admin_types::import::{ImportList, ImportOptions, ImportPhase};
 use serde::{Deserialize, Serialize};
+use stored_types::import::{ImportList, ImportOptions, ImportPhase, MIGRATION_BUCKET};
 
 use crate::command_error::CommandError;
 use crate::state::State;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use admin_types::jobs::{ControlChange, JobControls};
 use serde::{Deserialize, Serialize};
+use stored_types::jobs::{ControlChange, JobControls};
 
 use crate::parity::{ParityChange, StoredParity};
 

@@ -1,7 +1,7 @@
 //! The parity that the stored versions of a namespace get and keep (`docs/internals/layout.md`).
 
-use admin_types::parity::ClassParity;
 use serde::{Deserialize, Serialize};
+use stored_types::parity::ClassParity;
 
 /// The replicated state of a namespace's parity job.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,10 +5,10 @@
 //! them. Clients see revisions, so none may depend on a secret. If a revision has a dot, the
 //! part before it differs for a record that has replaced another one of the same name.
 
-use admin_types::tenants::Scope;
 use drive::FormatLevel;
 use s3_types::ABSENT_REVISION;
 use serde::Serialize;
+use stored_types::tenants::Scope;
 
 use crate::buckets::Bucket;
 use crate::command::Command;

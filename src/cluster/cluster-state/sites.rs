@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use admin_types::standby::Promotion;
 use serde::{Deserialize, Serialize};
+use stored_types::standby::Promotion;
 
 use crate::buckets::Bucket;
 use crate::command_error::CommandError;

@@ -4,11 +4,11 @@
 
 use std::collections::BTreeMap;
 
-use admin_types::tenants::{RateLimit, RateLimits, Scope};
 use drive::FormatLevel;
 use layout::{Layout, LayoutChange};
 use rollout::RolloutState;
 use serde::{Deserialize, Serialize};
+use stored_types::tenants::{RateLimit, RateLimits, Scope};
 use types::{Epoch, Slot};
 
 use crate::buckets::Bucket;

@@ -4,9 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::Value;
-
-/// The bucket with the records of migrations. Only a caller who may import users can change it.
-pub const MIGRATION_BUCKET: &str = "sarsen-migration";
+pub use stored_types::import::MIGRATION_BUCKET;
 
 /// The request of `set-bucket-quota` and the response of `get-bucket-quota`. Zero means no limit.
 #[derive(Debug, Default, Serialize, Deserialize)]

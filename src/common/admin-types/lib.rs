@@ -10,6 +10,8 @@
 //! - The client also reads the responses of MinIO, which omits fields and adds others. Missing
 //!   fields take their defaults, and unknown ones are ignored. A state is a string, not an enum,
 //!   so that an unknown one can still be printed.
+//! - No type that this crate defines is stored in Raft. The documents that are also stored come
+//!   from `stored-types`, whose names are frozen.
 //! - Deserializing drops unknown fields. To pass a document on, keep the original [`Value`].
 //!
 //! # Examples

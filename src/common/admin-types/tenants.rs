@@ -1,9 +1,7 @@
 //! Rate limits, and the recent load of users and buckets. MinIO has no such routes.
 
-use std::collections::BTreeMap;
-use std::num::NonZeroU64;
-
 use serde::{Deserialize, Serialize};
+pub use stored_types::tenants::{RateLimit, RateLimits, Scope};
 
 /// The kind of caller, which decides what part of a node's resources it may use.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -41,17 +39,6 @@ impl CallerClass {
     }
 }
 
-/// What a rate limit applies to.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
-#[serde(rename_all = "lowercase")]
-pub enum Scope {
-    /// A parent user.
-    User,
-    /// A bucket name.
-    Bucket,
-}
-
 /// A user or bucket, as used by one class of callers.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
@@ -64,56 +51,16 @@ pub struct Subject {
     pub class: CallerClass,
 }
 
-/// Limits on S3 requests, for all nodes together. `None` is unlimited.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
-#[serde(default, deny_unknown_fields)]
-pub struct RateLimit {
-    /// Requests per second.
-    pub requests: Option<NonZeroU64>,
-    /// Bytes per second, uploads and downloads together.
-    pub bandwidth: Option<NonZeroU64>,
-}
-
-/// The response of `GET rate-limits`. The cluster state stores it in this form.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
-pub struct RateLimits {
-    /// The limits by parent user. Root's name is empty.
-    pub users: BTreeMap<String, RateLimit>,
-    /// The limits by bucket name. They outlast a bucket, so recreating it does not remove them.
-    pub buckets: BTreeMap<String, RateLimit>,
-}
-
-impl RateLimits {
-    /// The name of the entry for all users or buckets that have none of their own.
-    pub const DEFAULT: &str = "*";
-
-    /// How clients show and accept the empty name of root.
-    pub const ROOT: &str = "(root)";
-
-    /// Returns whether there is no entry.
-    pub fn is_empty(&self) -> bool {
-        self.users.is_empty() && self.buckets.is_empty()
-    }
-
-    /// Returns the entries of a scope.
-    pub fn entries(&self, scope: Scope) -> &BTreeMap<String, RateLimit> {
-        match scope {
-            Scope::User => &self.users,
-            Scope::Bucket => &self.buckets,
-        }
-    }
-
+impl Subject {
     /// Returns the limit in effect. Administrators are exempt from the default, and anonymous
     /// callers of their buckets are limited only by bucket.
-    pub fn effective(&self, subject: &Subject) -> RateLimit {
-        let entries = self.entries(subject.scope);
-        let own = entries.get(&subject.name);
-        let limit = match subject.class {
-            CallerClass::Anonymous if subject.name.is_empty() => None,
+    pub fn limit_in(&self, limits: &RateLimits) -> RateLimit {
+        let entries = limits.entries(self.scope);
+        let own = entries.get(&self.name);
+        let limit = match self.class {
+            CallerClass::Anonymous if self.name.is_empty() => None,
             CallerClass::Administrator => own,
-            _ => own.or_else(|| entries.get(Self::DEFAULT)),
+            _ => own.or_else(|| entries.get(RateLimits::DEFAULT)),
         };
         limit.copied().unwrap_or_default()
     }
@@ -167,7 +114,7 @@ mod tests {
                     name: name.to_owned(),
                     class,
                 };
-                limits.effective(&subject).requests.map_or(0, u64::from)
+                subject.limit_in(&limits).requests.map_or(0, u64::from)
             });
             assert_eq!(found, expected, "{name}");
         }

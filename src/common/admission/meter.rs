@@ -169,7 +169,7 @@ pub struct Meters {
 
 impl Meters {
     pub(crate) fn get(&self, subject: Subject, limits: &RateLimits) -> Arc<Meter> {
-        let limit = limits.effective(&subject);
+        let limit = subject.limit_in(limits);
         let meter = Arc::clone(
             self.by_subject
                 .lock()
@@ -185,7 +185,7 @@ impl Meters {
     pub fn sample(&self, elapsed: Duration, limits: &RateLimits) {
         self.by_subject.lock().retain(|subject, meter| {
             let state = &mut *meter.state.lock();
-            state.set_limit(limits.effective(subject));
+            state.set_limit(subject.limit_in(limits));
             for rate in [
                 &mut state.requests,
                 &mut state.bandwidth,

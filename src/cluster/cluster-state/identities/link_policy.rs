@@ -3,8 +3,8 @@
 //! The policy is the only record of the target, so the two cannot disagree. It is a stored format:
 //! if [`link_policy`] changes, existing links are no longer recognized.
 
-use admin_types::links::{LinkKind, LinkTarget};
 use serde_json::{Value, json};
+use stored_types::links::{LinkKind, LinkTarget};
 use types::BucketName;
 
 const ARN_PREFIX: &str = "arn:aws:s3:::";

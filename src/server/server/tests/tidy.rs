@@ -171,6 +171,43 @@ fn chain_of_thirteen_crates_is_too_long() {
     }
 }
 
+/// Finds a way from `cluster-state` to `admin-types`, by which a change of the API could change the
+/// Raft format.
+fn stored_api_types(files: &[Source]) -> Vec<String> {
+    let mut reached = BTreeSet::from(["cluster-state"]);
+    let mut found = Vec::new();
+    // A crate precedes all that it imports.
+    for Crate { layer, name, .. } in diagram() {
+        let path = format!("src/{layer}{name}/Cargo.toml");
+        let manifest = files.iter().find(|file| file.path == path);
+        if let Some(manifest) = manifest.filter(|_| reached.contains(name)) {
+            let imports = table(&manifest.text, "dependencies");
+            if imports.contains(&"admin-types") {
+                found.push(format!(
+                    "{path}: cluster-state must not depend on admin-types"
+                ));
+            }
+            reached.extend(imports);
+        }
+    }
+    found
+}
+
+#[test]
+fn cluster_state_must_not_reach_admin_types() {
+    let manifest = |name: &str, import: &str| Source {
+        path: format!("src/cluster/{name}/Cargo.toml"),
+        text: format!("[dependencies]\n{import}.workspace = true\n"),
+    };
+    for (import, violations) in [("admin-types", 1), ("rollout", 1), ("stored-types", 0)] {
+        let files = [
+            manifest("cluster-state", import),
+            manifest("rollout", "admin-types"),
+        ];
+        assert_eq!(stored_api_types(&files).len(), violations, "{import}");
+    }
+}
+
 /// The names in one table of a manifest, such as `dependencies`.
 fn table<'a>(manifest: &'a str, table: &str) -> Vec<&'a str> {
     let mut inside = false;
@@ -447,6 +484,7 @@ fn repository_follows_architecture_rules() {
     let rules = [
         layer_violations,
         long_chains,
+        stored_api_types,
         impure_names,
         unboxed_futures,
         imports::import_cycles,
