@@ -14,6 +14,7 @@ use cluster_state::{ClusterState, Command};
 use drive::{Drive, Identity, LocalDrive, Options, PathState, RebuildState, Status, inspect};
 use server_host::fs_check::unsupported_fs;
 use server_host::shutdown::ServiceControl;
+use server_host::tasks::TaskGroup;
 use store::Store;
 use support::{Backoff, tick};
 use tokio::sync::{Mutex, oneshot};
@@ -67,11 +68,11 @@ pub struct DriveMonitor {
 }
 
 /// Spawns one probe task per local drive, so that a hung disk does not delay the others.
-pub fn spawn_probes(monitor: &Arc<DriveMonitor>) -> JoinSet<()> {
-    let monitor = Arc::clone(monitor);
-    let mut tasks = JoinSet::new();
-    tasks.spawn(record_positions(Arc::clone(&monitor.topology)));
-    tasks.spawn(async move {
+pub fn spawn_probes(monitor: DriveMonitor, tasks: &TaskGroup) {
+    let monitor = Arc::new(monitor);
+    let positions = record_positions(Arc::clone(&monitor.topology));
+    tasks.spawn("drive log positions", positions);
+    tasks.spawn("drive probes", async move {
         let mut probes = JoinSet::new();
         let mut probed = BTreeSet::new();
         loop {
@@ -87,7 +88,6 @@ pub fn spawn_probes(monitor: &Arc<DriveMonitor>) -> JoinSet<()> {
             tick(ADDED_DRIVE_POLL_INTERVAL).await;
         }
     });
-    tasks
 }
 
 /// Keeps the log positions of the local drives in the node's records. Runs forever.

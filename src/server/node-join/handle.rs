@@ -16,7 +16,6 @@ use placement::LeaseholderId;
 use rpc::{Peers, RpcServer};
 use server_http::client_load::ClientLoad;
 use support::next_tick;
-use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::node_ca::CaManager;
@@ -177,7 +176,7 @@ impl StatusPublisher {
     }
 }
 
-/// Owns the RPC endpoints and background tasks of a running node.
+/// Owns the RPC endpoints of a running node.
 pub struct ClusterHandle {
     /// Publishes this node's status.
     pub publisher: Arc<StatusPublisher>,
@@ -187,7 +186,6 @@ pub struct ClusterHandle {
     pub peers: Arc<Peers>,
     /// This process's identity as a leaseholder.
     pub process: LeaseholderId,
-    pub(crate) tasks: JoinSet<()>,
 }
 
 impl ClusterHandle {
@@ -237,14 +235,6 @@ impl ClusterHandle {
                      still have a write quorum"
                 );
             }
-        })
-    }
-
-    /// Stops the background tasks and gossip.
-    pub fn shutdown(mut self) -> BoxFuture<'static, ()> {
-        Box::pin(async move {
-            self.tasks.shutdown().await;
-            self.publisher.members.stop();
         })
     }
 }

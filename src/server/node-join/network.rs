@@ -9,7 +9,8 @@ use node_drives::drive_handle::UNKNOWN_DRIVE_ID;
 use node_drives::offline_drive::OfflineDrive;
 use node_drives::topology::{Topology, reopen_rolled_back, start_runs};
 use rpc::{Peers, RpcServer};
-use tokio::task::{JoinSet, spawn_blocking};
+use server_host::tasks::TaskGroup;
+use tokio::task::spawn_blocking;
 use types::NodeId;
 
 use crate::ca_sync::CaSync;
@@ -34,7 +35,7 @@ impl Network {
     pub(crate) async fn connect(
         node: &OpenNode,
         acceptor: &Arc<PeerAcceptor>,
-        tasks: &mut JoinSet<()>,
+        tasks: &TaskGroup,
     ) -> Result<Self, ClusterError> {
         let OpenNode {
             config,
@@ -58,7 +59,7 @@ impl Network {
         }
         if !topology.is_single_node() {
             acceptor.accept_peers(&host, ca);
-            tasks.spawn(ca_sync.run(Arc::clone(&peers)));
+            tasks.spawn("peer CA check", ca_sync.run(Arc::clone(&peers)));
             exchange_log_positions(topology, &host).await;
         }
         start_runs(topology).await;

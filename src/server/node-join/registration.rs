@@ -15,8 +15,8 @@ use node_drives::state_init::{
 };
 use node_drives::topology::{demote_rolled_back, update_secret_copies};
 use server_host::shutdown::ServiceControl;
+use server_host::tasks::TaskGroup;
 use server_http::client_load::ClientLoad;
-use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
 use types::NodeId;
 
@@ -43,7 +43,7 @@ pub(crate) struct Registrar<'a> {
     pub(crate) acceptor: &'a Arc<PeerAcceptor>,
     pub(crate) control: &'a Arc<ServiceControl>,
     pub(crate) load: &'a Arc<ClientLoad>,
-    pub(crate) tasks: &'a mut JoinSet<()>,
+    pub(crate) tasks: &'a TaskGroup,
 }
 
 /// A node whose cluster state is current or read-only.
@@ -57,7 +57,7 @@ pub(crate) struct Registration {
 
 impl Registrar<'_> {
     /// Opens the cluster state, and registers this node unless it is read-only.
-    pub(crate) async fn run(mut self) -> Result<Registration, ClusterError> {
+    pub(crate) async fn run(self) -> Result<Registration, ClusterError> {
         let topology = &self.node.topology;
         let cluster_state = self.open_replica().await?;
         let mut result = Box::pin(self.register(&cluster_state)).await;
@@ -97,17 +97,17 @@ impl Registrar<'_> {
     }
 
     /// Starts the tasks that follow the node CA, and stop the node if Raft fails.
-    fn watch_replica(&mut self, cluster_state: &Arc<ClusterState>) {
-        self.tasks
-            .spawn(abort_when_raft_stops(cluster_state, self.control));
-        self.tasks
-            .spawn(Arc::clone(&self.node.ca).follow(Arc::clone(cluster_state)));
+    fn watch_replica(&self, cluster_state: &Arc<ClusterState>) {
+        let watchdog = abort_when_raft_stops(cluster_state, self.control);
+        self.tasks.spawn_finite("Raft watchdog", watchdog);
+        let follow = Arc::clone(&self.node.ca).follow(Arc::clone(cluster_state));
+        self.tasks.spawn("node CA", follow);
     }
 
     /// Waits for a quorum, and then updates the cluster state. Retries for as long as the peers
     /// are missing or slow.
     async fn register(
-        &mut self,
+        &self,
         cluster_state: &Arc<ClusterState>,
     ) -> Result<Registration, ClusterError> {
         let OpenNode {
@@ -161,10 +161,7 @@ impl Registrar<'_> {
     }
 
     /// Serves the peers' Raft requests and joins, and waits for a majority of them.
-    async fn join_raft_group(
-        &mut self,
-        cluster_state: &Arc<ClusterState>,
-    ) -> Result<(), ClusterError> {
+    async fn join_raft_group(&self, cluster_state: &Arc<ClusterState>) -> Result<(), ClusterError> {
         let OpenNode {
             config,
             topology,
@@ -186,7 +183,7 @@ impl Registrar<'_> {
             acceptor: Arc::clone(self.acceptor),
             control: Arc::clone(self.control),
         };
-        self.tasks.spawn(peer_sync.run());
+        self.tasks.spawn_finite("peer registry", peer_sync.run());
         self.watch_replica(cluster_state);
         self.acceptor
             .follow(cluster_state, ca, configured_root(&config.config));

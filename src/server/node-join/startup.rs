@@ -10,15 +10,15 @@ use node_drives::drive_handle::{DriveHandle, is_online};
 use node_drives::topology::Topology;
 use server_config::Config;
 use server_host::shutdown::ServiceControl;
+use server_host::tasks::TaskGroup;
 use server_http::client_load::ClientLoad;
 use store::{ForwardTransport, NoPeers, Store};
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 use tokio::time::sleep;
 
 use crate::error::ClusterError;
 use crate::forwarding::LeaseRouter;
-use crate::handle::ClusterHandle;
+use crate::handle::{ClusterHandle, StatusPublisher};
 use crate::local_drives::DriveSync;
 use crate::network::Network;
 use crate::node_ca::CaManager;
@@ -43,7 +43,7 @@ pub struct JoinedNode {
     pub previous_root: Option<Credential>,
     /// Forwards the store's requests to other leaseholders.
     pub transport: Arc<dyn ForwardTransport>,
-    /// The node's connections and tasks.
+    /// The node's connections.
     pub handle: ClusterHandle,
     control: Arc<ServiceControl>,
     admitted: Vec<Arc<DriveHandle>>,
@@ -63,33 +63,32 @@ pub fn join_deployment<'a>(
     acceptor: &'a Arc<PeerAcceptor>,
     control: &'a Arc<ServiceControl>,
     load: &'a Arc<ClientLoad>,
+    tasks: &'a TaskGroup,
 ) -> LocalBoxFuture<'a, Result<JoinedNode, ClusterError>> {
     Box::pin(async move {
-        let mut tasks = JoinSet::new();
         let node = open_node(config, acceptor).await?;
-        let network = Network::connect(&node, acceptor, &mut tasks).await?;
+        let network = Network::connect(&node, acceptor, tasks).await?;
         let registrar = Registrar {
             node: &node,
             network: &network,
             acceptor,
             control,
             load,
-            tasks: &mut tasks,
+            tasks,
         };
         let registration = registrar.run().await?;
-        let mut handle = ClusterHandle {
+        let handle = ClusterHandle {
             publisher: registration.publisher,
             host: network.host,
             peers: network.peers,
             process: (node.topology.node_id, acceptor.start),
-            tasks,
         };
         let applied = watch::Sender::new(0);
         let transport: Arc<dyn ForwardTransport> = if node.topology.is_single_node() {
             Arc::new(NoPeers)
         } else {
             let follow = admitted_drives::follow(&handle.publisher, &handle.host, &handle.peers);
-            handle.tasks.spawn(follow);
+            tasks.spawn("drive admissions", follow);
             Arc::new(LeaseRouter::new(&handle, applied.subscribe()))
         };
         Ok(JoinedNode {
@@ -110,7 +109,11 @@ pub fn join_deployment<'a>(
 impl JoinedNode {
     /// Subscribes `store` to the cluster state, and makes it and the drives available to the peers.
     /// Returns once every slot has a leaseholder, unless the cluster state is read-only.
-    pub fn serve<'a>(&'a mut self, store: &'a Arc<Store>) -> LocalBoxFuture<'a, ()> {
+    pub fn serve<'a>(
+        &'a self,
+        store: &'a Arc<Store>,
+        tasks: &'a TaskGroup,
+    ) -> LocalBoxFuture<'a, ()> {
         Box::pin(async move {
             let Self {
                 topology,
@@ -122,9 +125,8 @@ impl JoinedNode {
             let mut follower = StoreSync::new(handle.process.0, handle.process.1);
             follower.apply(&cluster_state.view(), store);
             let applied = self.applied.clone();
-            handle
-                .tasks
-                .spawn(follower.run(Arc::clone(cluster_state), Arc::clone(store), applied));
+            let follow = follower.run(Arc::clone(cluster_state), Arc::clone(store), applied);
+            tasks.spawn("store sync", follow);
             if has_peers {
                 handle.host.register_service(Arc::new(StoreService {
                     store: Arc::clone(store),
@@ -134,25 +136,23 @@ impl JoinedNode {
             }
             maintenance::load_layout(store).await;
             let drive_sync = DriveSync::new(topology, cluster_state, store, &handle.host);
-            handle
-                .tasks
-                .spawn(drive_sync.run(Arc::clone(&self.control)));
+            tasks.spawn_finite("drive sync", drive_sync.run(Arc::clone(&self.control)));
             if has_peers {
-                announce(handle).await;
+                announce(&handle.publisher, tasks).await;
             }
         })
     }
 }
 
 /// Publishes this node's status, offers it as a leaseholder, and waits until the cluster can serve.
-async fn announce(handle: &mut ClusterHandle) {
-    let publisher = &handle.publisher;
-    handle.tasks.spawn(Arc::clone(publisher).run());
+async fn announce(publisher: &Arc<StatusPublisher>, tasks: &TaskGroup) {
+    tasks.spawn("status gossip", Arc::clone(publisher).run());
     if !publisher.cluster_state.is_read_only() {
         publisher.set_serving(true);
-        handle
-            .tasks
-            .spawn(lease_allocator::run(Arc::clone(publisher)));
+        tasks.spawn(
+            "lease allocator",
+            lease_allocator::run(Arc::clone(publisher)),
+        );
         while !all_slots_leased(&publisher.cluster_state) {
             sleep(POLL_INTERVAL).await;
         }

@@ -45,6 +45,7 @@ pub use process::{Process, RESTART_CHECK_VARIABLE};
 use release::BuildInfo;
 use rollout::{RolloutState, TaskResult};
 use server_config::Config;
+use server_host::tasks::TaskGroup;
 use server_node::local_node::LocalNode;
 use tokio::time::Instant;
 
@@ -86,7 +87,12 @@ pub struct Updater {
 
 impl Updater {
     /// Starts the agent and the coordinator. They run until the node begins to shut down.
-    pub fn spawn(config: &Config, node: &Arc<LocalNode>, process: &Arc<Process>) -> Arc<Self> {
+    pub fn spawn(
+        config: &Config,
+        node: &Arc<LocalNode>,
+        process: &Arc<Process>,
+        tasks: &TaskGroup,
+    ) -> Arc<Self> {
         let installation = Installation::new(process.program(), &config.update);
         let deployment = node.topology.deployment.to_string();
         let updater = Arc::new(Self {
@@ -105,7 +111,7 @@ impl Updater {
         });
         let this = Arc::clone(&updater);
         let mut draining = node.draining.clone();
-        tokio::spawn(async move {
+        tasks.spawn_finite("updater", async move {
             tokio::select! {
                 _ = draining.wait_for(|draining| *draining) => {}
                 () = this.run_agent() => {}

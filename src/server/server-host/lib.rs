@@ -1,5 +1,5 @@
-//! The server's interface to the operating system: host metrics, resource limits, signals, memory
-//! and certificate files.
+//! The server's interface to the operating system: host metrics, resource limits, signals, memory,
+//! certificate files and background tasks.
 //!
 //! # Invariants
 //!
@@ -19,6 +19,7 @@ pub mod profile;
 pub mod secret;
 pub mod shutdown;
 pub mod space;
+pub mod tasks;
 
 use std::ffi::CStr;
 use std::fs::read_to_string;

@@ -5,6 +5,19 @@ use std::future::Future;
 tokio::task_local! {
     /// Set while a future runs whose caller catches and reports panics.
     static IS_CONTAINED: ();
+    /// Set in the tasks of the registry, so that a failure can be attributed.
+    static TASK_NAME: &'static str;
+}
+
+pub(crate) fn with_task_name<F: Future>(
+    name: &'static str,
+    task: F,
+) -> impl Future<Output = F::Output> {
+    TASK_NAME.scope(name, task)
+}
+
+pub(crate) fn current_task_name() -> Option<&'static str> {
+    TASK_NAME.try_with(|name| *name).ok()
 }
 
 /// Runs a future whose panics the caller catches, so that they need not stop the process.

@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use cluster_state::{ClusterState, CommandError, Principal, ProposeError};
 use futures_util::future::BoxFuture;
+use support::tick;
 use tokio::task::spawn_blocking;
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 
 use crate::startup::StartedNode;
 
@@ -64,7 +65,7 @@ pub fn watch_bucket_directories(node: &StartedNode) -> BoxFuture<'static, ()> {
         // Whether each known directory has a bucket. Failures are retried at the next start.
         let mut known = BTreeMap::<String, bool>::new();
         loop {
-            sleep(POLL_INTERVAL).await;
+            tick(POLL_INTERVAL).await;
             if cluster_state.view().is_standby() {
                 continue;
             }

@@ -16,7 +16,7 @@ use proto::admin::KeyConfigRequest;
 use rustix::process::{Resource, Rlimit, setrlimit};
 use server_config::Config;
 use server_host::certs::trust::client_config;
-use tokio::task::JoinSet;
+use server_host::tasks::TaskGroup;
 use types::{DeploymentId, NodeId};
 
 use crate::startup::StartedNode;
@@ -51,11 +51,11 @@ pub fn spawn_key_tasks(
     started: &StartedNode,
     keyring: &Arc<Keyring>,
     runner: &Arc<JobRunner>,
-    tasks: &mut JoinSet<()>,
+    tasks: &TaskGroup,
 ) {
     let cluster_state = &started.cluster_state;
     let admin_client = started.admin_client.clone();
-    tasks.spawn(Arc::clone(keyring).run_maintenance());
+    tasks.spawn("key sources", Arc::clone(keyring).run_maintenance());
     let rewrapper = Rewrapper {
         cluster_state: Arc::clone(cluster_state),
         store: Arc::clone(&started.store),
@@ -72,13 +72,11 @@ pub fn spawn_key_tasks(
         }),
         runner: Arc::clone(runner),
     };
-    tasks.spawn(rewrapper.run());
+    tasks.spawn("re-wrap", rewrapper.run());
     let ca_certs = config.webhooks.ca_paths.clone();
     let tls = move || client_config(&ca_certs);
-    tasks.spawn(admin_api::notify_finished_jobs(
-        Arc::clone(cluster_state),
-        tls,
-    ));
+    let notify = admin_api::notify_finished_jobs(Arc::clone(cluster_state), tls);
+    tasks.spawn("key job notifications", notify);
 }
 
 /// Builds a keyring in which all configured sources decrypt and one generates new keys.

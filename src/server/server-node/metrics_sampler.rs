@@ -5,12 +5,13 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use admin_types::history::MetricsSample;
+use futures_util::future::BoxFuture;
 use prometheus::IntCounterVec;
 use prometheus::core::Collector;
 use server_host::clock_ms;
 use server_host::process_stats::ProcessStats;
 use server_http::counters::Metrics;
-use tokio::time::timeout;
+use tokio::time::sleep;
 use types::Timestamp;
 
 use crate::drive_readings::DriveReading;
@@ -19,29 +20,20 @@ use crate::metrics_history::MetricsReading;
 
 const INTERVAL_MS: u64 = MetricsSample::INTERVAL_SECS * 1000;
 
-/// Starts a task that records a sample per interval until shutdown begins.
+/// Records a sample per interval. Never returns.
 ///
 /// Intervals are aligned to the wall clock, so that the samples of all nodes can be summed.
-pub fn spawn(node: &Arc<LocalNode>, metrics: &Arc<Metrics>) {
-    let node = Arc::clone(node);
-    let metrics = Arc::clone(metrics);
-    tokio::spawn(async move {
+pub fn run(node: Arc<LocalNode>, metrics: Arc<Metrics>) -> BoxFuture<'static, ()> {
+    Box::pin(async move {
         let read = || {
             let peers = node.admin_client.traffic();
             MetricsReading::take(&metrics, &node.read_local_drives(), peers)
         };
         let mut earlier = read();
-        let mut draining = node.draining.clone();
         loop {
             let now_ms = clock_ms();
             let elapsed_ms = now_ms % INTERVAL_MS;
-            let remaining = Duration::from_millis(INTERVAL_MS - elapsed_ms);
-            if timeout(remaining, draining.wait_for(|draining| *draining))
-                .await
-                .is_ok()
-            {
-                return;
-            }
+            sleep(Duration::from_millis(INTERVAL_MS - elapsed_ms)).await;
             let later = read();
             node.samples
                 .record((now_ms - elapsed_ms) / 1000, &earlier, &later);
@@ -52,7 +44,7 @@ pub fn spawn(node: &Arc<LocalNode>, metrics: &Arc<Metrics>) {
                 .buckets
                 .prune(Timestamp::from_millis(now_ms), exists);
         }
-    });
+    })
 }
 
 impl MetricsReading {

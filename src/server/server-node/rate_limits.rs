@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use admin_types::tenants::Activity;
-use futures_util::future::join_all;
+use futures_util::future::{BoxFuture, join_all};
 use proto::Method;
 use proto::admin::{ActivityRequest, JsonDocument, RateClaimsRequest, Request};
 use support::tick;
@@ -16,12 +16,12 @@ use crate::node_admin_client::NodeAdminClient;
 /// The pause between samples, and the timeout for the claims of a peer.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Starts the task. It contacts the peers only while a rate limit is in use, or a user is very busy.
-pub fn spawn(node: &Arc<LocalNode>) {
+/// Contacts the peers only while a rate limit is in use, or a user is very busy. Never returns.
+pub fn run(node: &LocalNode) -> BoxFuture<'static, ()> {
     let admission = Arc::clone(&node.sources.admission);
     let cluster_state = Arc::clone(&node.cluster_state);
     let client = node.admin_client.clone();
-    tokio::spawn(async move {
+    Box::pin(async move {
         let meters = admission.meters();
         let mut sampled = Instant::now();
         loop {
@@ -45,7 +45,7 @@ pub fn spawn(node: &Arc<LocalNode>) {
             };
             meters.set_peer_activity(&activity);
         }
-    });
+    })
 }
 
 /// Returns the entries of the peers that respond. Any other peer counts as idle.

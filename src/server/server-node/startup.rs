@@ -24,6 +24,7 @@ use replication::{ReplicationRules, Version};
 use s3_types::Domains;
 use server_config::{Config, Tls};
 use server_host::shutdown::ServiceControl;
+use server_host::tasks::{Phase, TaskRegistry};
 use server_http::counters::Metrics;
 use server_http::tls::Certificates;
 use server_telemetry::broadcast::Broadcaster;
@@ -45,6 +46,8 @@ pub struct StartupContext<'a> {
     pub config: &'a Config,
     /// Freezes, restarts or stops the node.
     pub control: &'a Arc<ServiceControl>,
+    /// Owns the background tasks.
+    pub tasks: &'a TaskRegistry,
     /// The bound addresses of the S3 port.
     pub listening: &'a [SocketAddr],
     /// The server certificates, if HTTPS is enabled.
@@ -75,7 +78,7 @@ pub struct StartedNode {
     pub generated_root: Option<cluster_state::Credential>,
     /// The root credential that this node had stored before this start.
     pub previous_root: Option<cluster_state::Credential>,
-    /// The node's connections to its peers, and the tasks that serve them.
+    /// The node's connections to its peers.
     pub cluster_handle: ClusterHandle,
     /// Sends admin requests to the peers.
     pub admin_client: NodeAdminClient,
@@ -92,14 +95,16 @@ pub fn start_node<'a>(
 ) -> LocalBoxFuture<'a, Result<StartedNode, ClusterError>> {
     Box::pin(async move {
         let load = &context.metrics.demand;
-        let mut joined = join_deployment(context.config, acceptor, context.control, load).await?;
+        let tasks = context.tasks.until(Phase::Cluster);
+        let joined =
+            join_deployment(context.config, acceptor, context.control, load, tasks).await?;
         let config = joined.handle.publisher.node_config.config.clone();
         let context = StartupContext {
             config: &config,
             ..*context
         };
         let (store, sources) = context.open_store(&joined).map_err(ClusterError::Audit)?;
-        joined.serve(&store).await;
+        joined.serve(&store, tasks).await;
         Ok(StartedNode {
             config,
             topology: joined.topology,

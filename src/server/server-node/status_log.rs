@@ -33,7 +33,7 @@ struct StatusLog {
     polls_until_healed: u8,
 }
 
-/// Runs until the node begins to shut down.
+/// Logs nothing while the node is drained or stopping. Never returns.
 pub fn run(node: Arc<LocalNode>) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let mut log = StatusLog {
@@ -48,7 +48,7 @@ pub fn run(node: Arc<LocalNode>) -> BoxFuture<'static, ()> {
             tick(POLL_INTERVAL).await;
             let health = node.health();
             if health.phase == Phase::Draining {
-                return;
+                continue;
             }
             let live = node.live_peers();
             let mut peers = node.cluster_state.peers();

@@ -1,13 +1,11 @@
 //! Logs every panic, and stops the node after one in a background task.
-//!
-//! A node that continued without heal, lease renewal or event delivery would still look healthy.
-//! When it exits, its peers take over and the service manager restarts it.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::sync::Arc;
 
 use server_host::panics::is_in_background_task;
 use server_host::shutdown::ServiceControl;
+use server_host::tasks::fail_current_task;
 use server_telemetry::log_writer::LogWriter;
 
 /// Replaces the default hook, which writes to standard error and can therefore block.
@@ -16,7 +14,7 @@ pub(crate) fn install(control: Arc<ServiceControl>, log: Arc<LogWriter>) {
         let message = panic.to_string().replace('\n', " ");
         // A client must not be able to stop the node through a task that its request started.
         if is_in_background_task() && iam::current_request_id().is_none() {
-            control.abort(format!("a background task {message}"));
+            fail_current_task(&control, &message);
         }
         let backtrace = Backtrace::capture();
         let is_captured = backtrace.status() == BacktraceStatus::Captured;
@@ -33,6 +31,7 @@ pub(crate) fn install(control: Arc<ServiceControl>, log: Arc<LogWriter>) {
 mod tests {
     use futures_util::FutureExt;
     use server_host::panics::contain;
+    use server_host::tasks::{Phase, TaskRegistry};
 
     use super::*;
 
@@ -44,14 +43,16 @@ mod tests {
         let _ = tokio::spawn(contain(async { panic!("in a request") })).await;
         let after_request = control.wait_aborted().now_or_never();
         let _ = tokio::spawn(async { panic!("in a scan") }).await;
+        let after_scan = control.wait_aborted().now_or_never();
+        let control = Arc::<ServiceControl>::default();
+        install(Arc::clone(&control), Arc::default());
+        let tasks = TaskRegistry::new(&control);
+        let work = tasks.until(Phase::Work);
+        work.spawn_finite("import", async { panic!("in a pass") });
+        let after_import = control.wait_aborted().await;
         std::panic::set_hook(default_hook);
         assert_eq!(after_request, None);
-        assert!(
-            control
-                .wait_aborted()
-                .now_or_never()
-                .unwrap()
-                .ends_with("in a scan")
-        );
+        assert!(after_scan.unwrap().ends_with("in a scan"));
+        assert!(after_import.starts_with("the background task \"import\" panicked"));
     }
 }

@@ -11,6 +11,7 @@ use console::{
     ApiSettings, AssetPack, Backend, BrowserSupport, Console, ConsoleOptions, ConsoleResponse,
     CookieKey,
 };
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use http::Request;
 use http_body_util::BodyExt;
@@ -19,6 +20,7 @@ use parking_lot::Mutex;
 use server_admin::update::Process;
 use server_config::{Address, Config};
 use server_host::certs::trust::client_config;
+use server_host::tasks::TaskGroup;
 use server_http::counters::Metrics;
 use server_http::listen::{Caller, HttpServer, Service};
 use server_import::{ImportGate, Importer};
@@ -26,9 +28,9 @@ use server_node::local_node::LocalNode;
 use server_node::reloadable::effective_config;
 use server_telemetry::log_buffer::LogBuffer;
 use server_telemetry::startup_gate::StartupGate;
+use support::tick;
 use tokio::net::TcpListener;
 use tokio::sync::watch;
-use tokio::time::sleep;
 use types::Timestamp;
 
 /// The browser application, as listed by `build.rs`.
@@ -55,6 +57,7 @@ impl ConsoleListener {
         log: &Arc<LogBuffer>,
         server: &HttpServer<impl Service>,
         stop: &watch::Receiver<bool>,
+        tasks: &TaskGroup,
     ) -> io::Result<Self> {
         let mut console = Self {
             gate: StartupGate::new(process.is_restarted(), log),
@@ -66,7 +69,10 @@ impl ConsoleListener {
                 .flat_map(|listener| listener.local_addr())
                 .collect();
             let server = server.with_service(console.gate.clone());
-            tokio::spawn(server.serve(listeners, stop.clone()));
+            tasks.spawn_finite(
+                "console port",
+                server.serve(listeners, stop.clone()).map(drop),
+            );
         }
         Ok(console)
     }
@@ -79,6 +85,7 @@ impl ConsoleListener {
         importer: &Arc<Importer>,
         metrics: Arc<Metrics>,
         api: Arc<S>,
+        tasks: &TaskGroup,
     ) -> BrowserSupport<Arc<S>> {
         let port = self.addresses.first().map(SocketAddr::port);
         if port.is_some() {
@@ -88,7 +95,7 @@ impl ConsoleListener {
                 cluster_state: Arc::clone(&node.cluster_state),
                 settings: Mutex::default(),
             });
-            tokio::spawn(maintain_session_key(Arc::clone(&backend)));
+            tasks.spawn("session key", maintain_session_key(Arc::clone(&backend)));
             let options = ConsoleOptions {
                 config: config.console.clone(),
                 proxies: config.trust.proxies.clone(),
@@ -167,7 +174,7 @@ async fn maintain_session_key(backend: Arc<dyn Backend>) {
         if known.and_then(|id| backend.cookie_key(id)).is_none() {
             known = backend.current_cookie_key().await.map(|key| key.id);
         }
-        sleep(SESSION_KEY_CHECK_INTERVAL).await;
+        tick(SESSION_KEY_CHECK_INTERVAL).await;
     }
 }
 

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use admin_types::standby::{REPLACED_SITE_REFUSAL, SiteRole};
 use cluster_state::{ClusterState, Shared};
+use futures_util::FutureExt;
 use futures_util::future::BoxFuture;
 use http::Request;
 use http_body_util::BodyExt;
@@ -13,6 +14,7 @@ use iam::IncomingBody;
 use s3_types::{ErrorCode, S3Error, Website};
 use server_admin::update::Process;
 use server_config::Config;
+use server_host::tasks::TaskGroup;
 use server_http::counters::Metrics;
 use server_http::listen::{Caller, HttpServer, Service};
 use server_http::website::{PageResponse, WebsiteBackend, WebsiteService};
@@ -39,6 +41,7 @@ impl WebsiteListener {
         process: &Process,
         server: &HttpServer<impl Service>,
         stop: &watch::Receiver<bool>,
+        tasks: &TaskGroup,
     ) -> io::Result<Self> {
         let mut port = Self {
             gate: StartupGate::without_status(process.is_restarted()),
@@ -49,7 +52,10 @@ impl WebsiteListener {
             port.addresses
                 .extend(listeners.iter().flat_map(TcpListener::local_addr));
             let server = server.with_service(port.gate.clone());
-            tokio::spawn(server.serve(listeners, stop.clone()));
+            tasks.spawn_finite(
+                "website port",
+                server.serve(listeners, stop.clone()).map(drop),
+            );
         }
         Ok(port)
     }

@@ -12,6 +12,7 @@ use futures_util::future::{BoxFuture, join_all};
 use node_drives::drive_handle::DriveHandle;
 use node_drives::topology::Topology;
 use proto::admin::{self as pb, BucketTotals, DriveUsageRequest, DriveUsageResponse};
+use support::tick;
 use tokio::time::{Instant, sleep};
 use types::{Slot, SlotMask};
 
@@ -241,7 +242,7 @@ pub fn run_full_counts(topology: Arc<Topology>) -> BoxFuture<'static, ()> {
             for handle in &handles {
                 support::IoOwner::BACKGROUND.scope(full_count(handle)).await;
             }
-            sleep(FULL_COUNT_POLL_INTERVAL).await;
+            tick(FULL_COUNT_POLL_INTERVAL).await;
         }
     })
 }

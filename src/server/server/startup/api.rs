@@ -1,0 +1,167 @@
+//! Builds the HTTP service from the settings, and again whenever they change.
+
+use std::sync::Arc;
+
+use admin_api::{
+    IdentityPlugin, IdentityProviders, LdapProvider, OidcProvider, StreamRequest, StsHandler,
+};
+use bulk::BulkService;
+use cluster_state::ClusterState;
+use maintenance::MaintenanceConfig;
+use server_admin::admin_backend::ClusterAdmin;
+use server_config::{Config, IdentityConfig};
+use server_host::certs::trust::client_config;
+use server_host::memory_max;
+use server_host::tasks::TaskGroup;
+use server_http::cors::Cors;
+use server_http::counters::Metrics;
+use server_node::local_node::LocalNode;
+use server_node::reloadable::Reloadable;
+use server_node::s3_service::{S3Service, default_request_slots, s3_handler_config};
+use server_telemetry::request_log::RequestLogger;
+use server_telemetry::router::Router;
+use tokio::runtime::Handle;
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+use crate::admin_router::{AdminRouter, bucket_cors_rules};
+
+pub(super) type ApiStack = Cors<AdminRouter<Router<LocalNode, S3Service>>>;
+
+/// The components behind the admin API, the health probes, the metrics and S3.
+pub(super) struct ApiBuilder {
+    node: Arc<LocalNode>,
+    backend: Arc<ClusterAdmin>,
+    bulk: Arc<BulkService>,
+    metrics: Arc<Metrics>,
+    /// The number of concurrent S3 requests, unless a setting limits them.
+    default_slots: usize,
+}
+
+impl ApiBuilder {
+    pub(super) fn new(
+        node: &Arc<LocalNode>,
+        backend: &Arc<ClusterAdmin>,
+        bulk: &Arc<BulkService>,
+        metrics: &Arc<Metrics>,
+    ) -> Self {
+        let workers = Handle::current().metrics().num_workers();
+        Self {
+            node: Arc::clone(node),
+            backend: Arc::clone(backend),
+            bulk: Arc::clone(bulk),
+            metrics: Arc::clone(metrics),
+            default_slots: default_request_slots(memory_max(), workers),
+        }
+    }
+
+    /// Applies the runtime settings, and returns the service that follows them.
+    pub(super) fn start(
+        self,
+        config: &Config,
+        schedules: watch::Sender<MaintenanceConfig>,
+        tasks: &TaskGroup,
+    ) -> RequestLogger<Arc<Reloadable<ApiStack>>> {
+        let node = Arc::clone(&self.node);
+        let reloadable = Reloadable::new(config.clone(), &node.cluster_state, move |config| {
+            schedules.send_replace(config.maintenance);
+            apply_settings(&self.node, config);
+            self.build(config)
+        });
+        tasks.spawn("settings", Arc::clone(&reloadable).watch_settings());
+        let sinks = Arc::clone(&node.sources.sinks);
+        RequestLogger::new(config.trust.proxies.clone(), reloadable, sinks)
+    }
+
+    fn build(&self, config: &Config) -> ApiStack {
+        let node = &self.node;
+        let mut tasks = JoinSet::new();
+        let ldap = start_ldap(&config.identity, &node.cluster_state, &mut tasks);
+        let admin = admin_api::AdminHandler {
+            bulk: Arc::clone(&self.bulk),
+            iam: Arc::clone(&node.iam),
+            cluster_state: Arc::clone(&node.cluster_state),
+            deployment: Arc::<ClusterAdmin>::clone(&self.backend),
+            keyring: Arc::clone(&node.keyring),
+            replicator: Arc::clone(&node.replicator),
+            notifier: Arc::clone(&node.sources.notifier),
+            ldap: ldap.clone(),
+            response_keys: Arc::default(),
+        };
+        let sts = StsHandler::new(
+            Arc::clone(&node.iam),
+            Arc::clone(&node.cluster_state),
+            config.limits.session_duration,
+            identity_providers(&config.identity, ldap),
+        );
+        let events = Arc::clone(&self.backend);
+        let s3 = S3Service::new(
+            s3_api::S3HandlerConfig {
+                subscribe: Box::new(move |filter| events.subscribe(&StreamRequest::Listen(filter))),
+                ..s3_handler_config(node, config)
+            },
+            Arc::clone(&self.metrics),
+            self.default_slots,
+            &config.limits,
+            node.control.frozen(),
+        );
+        let metrics = Arc::clone(&self.metrics);
+        let router = Router::new(Arc::clone(node), metrics, config.metrics, s3);
+        Cors {
+            origins: config.cors_origins.clone(),
+            bucket_rules: bucket_cors_rules(config, &node.cluster_state),
+            preflights: self.metrics.preflights.clone(),
+            inner: AdminRouter::new(admin, sts, router, tasks),
+        }
+    }
+}
+
+/// Passes changed settings to the components that are not rebuilt.
+fn apply_settings(node: &LocalNode, config: &Config) {
+    node.cluster_state.set_limits(config.state_limits);
+    node.cluster_state
+        .set_reserved_buckets(config.website.aliased_buckets());
+    node.iam.set_root_disabled(config.trust.root_disabled);
+    node.iam.set_guardrails(config.trust.guardrails);
+    let parity = node.effective_parity(config.parity, None);
+    node.store.set_parity(parity);
+    node.sources.configure(&node.store, config);
+}
+
+/// Creates the LDAP client, if configured, and spawns its user refresh on `tasks`.
+fn start_ldap(
+    providers: &IdentityConfig,
+    cluster_state: &Arc<ClusterState>,
+    tasks: &mut JoinSet<()>,
+) -> Option<Arc<LdapProvider>> {
+    let ldap = providers.ldap.clone()?;
+    let tls = client_config(&providers.ca_paths);
+    let ldap = Arc::new(LdapProvider::new(ldap, tls));
+    tasks.spawn(Arc::clone(&ldap).run_sync(Arc::clone(cluster_state)));
+    Some(ldap)
+}
+
+/// Collects the configured external identity providers.
+fn identity_providers(
+    providers: &IdentityConfig,
+    ldap: Option<Arc<LdapProvider>>,
+) -> IdentityProviders {
+    let certificates = !providers.client_ca_paths.is_empty();
+    if providers.oidc.is_empty() && providers.plugin.is_none() {
+        return IdentityProviders {
+            ldap,
+            certificates,
+            ..IdentityProviders::default()
+        };
+    }
+    let tls = client_config(&providers.ca_paths);
+    let openid = providers.oidc.iter();
+    let openid = openid.map(|provider| OidcProvider::new(provider.clone(), tls.clone()));
+    let plugin = providers.plugin.clone();
+    IdentityProviders {
+        oidc: openid.map(Arc::new).collect(),
+        ldap,
+        plugin: plugin.map(|plugin| IdentityPlugin::new(plugin, tls)),
+        certificates,
+    }
+}
