@@ -7,10 +7,9 @@ use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use drive::{FormatLevel, PathState, TooOld};
+use drive::{CopyFile, CopyResult, FormatLevel, PathState, TooOld};
 use serde::{Deserialize, Serialize};
 use server_config::Config;
-use support::write_atomic;
 use types::DeploymentId;
 
 use crate::directories::{INSPECT_TIMEOUT, run_parallel};
@@ -64,9 +63,8 @@ pub(crate) fn find_directory(
     // Without its mount, nothing shows that an argument stands for the data directory inside it.
     let inner = drives.iter().map(|drive| drive.join(DATA_DIR));
     let names = BTreeSet::from_iter(inner.chain(drives.iter().cloned()));
-    let lists_a_drive = |directory: &PathBuf| {
-        read(&directory.join(FILE_NAME)).is_ok_and(|record| !record.drives.is_disjoint(&names))
-    };
+    let lists_a_drive =
+        |directory: &PathBuf| has_record(directory, |record| !record.drives.is_disjoint(&names));
     let existing = list(&parent).into_iter().filter(lists_a_drive).min();
     let hash = blake3::hash(drives.first()?.as_os_str().as_encoded_bytes());
     Some(existing.unwrap_or_else(|| parent.join(format!("{:.16}", hash.to_hex()))))
@@ -80,7 +78,7 @@ pub(crate) fn find_former_directories(
     drives: &BTreeSet<PathBuf>,
 ) -> Vec<PathBuf> {
     let is_former = |directory: &PathBuf| {
-        read(&directory.join(FILE_NAME)).is_ok_and(|record| {
+        has_record(directory, |record| {
             record.deployment == deployment.to_string()
                 && (!record.drives.is_disjoint(drives)
                     || record.drives.iter().all(|drive| list(drive).is_empty()))
@@ -134,12 +132,12 @@ pub(crate) fn recorded_registry<'a>(
 /// Adds a registry and the node's `drives` to the record in `directory`, if it has one. Blocks.
 pub(crate) fn record_registry(directory: &Path, registry: &Registry, drives: &[&Path]) {
     let path = directory.join(FILE_NAME);
-    if let Ok(mut contents) = read(&path)
+    if let Ok(Some(mut contents)) = read(&path)
         && contents.registry.as_ref() != Some(registry)
     {
         contents.registry = Some(registry.clone());
         contents.drives.extend(drives.iter().map(PathBuf::from));
-        if let Err(error) = write_json(&path, &contents) {
+        if let Err(error) = CopyFile::OffDrives(&path).write_json(&contents) {
             tracing::warn!(path = %path.display(), %error, "failed to record the cluster registry");
         }
     }
@@ -167,8 +165,7 @@ impl DeploymentRecord {
             return Self::default();
         };
         let (contents, damage) = match read(&path) {
-            Ok(contents) => (contents, None),
-            Err(error) if error.kind() == io::ErrorKind::NotFound => Default::default(),
+            Ok(contents) => (contents.unwrap_or_default(), None),
             // The home directory may belong to another user. `save` logs a warning.
             Err(_) if config.state_dir.is_none() && !path.exists() => Default::default(),
             Err(error) => (Contents::default(), Some(error.to_string())),
@@ -278,7 +275,7 @@ impl DeploymentRecord {
         let mounts = drives.filter_map(|drive| mount_point_of(&resolve(drive), &mounted));
         contents.mounts.extend(mounts.cloned());
         if contents != self.contents
-            && let Err(error) = write_json(path, &contents)
+            && let Err(error) = CopyFile::OffDrives(path).write_json(&contents)
         {
             tracing::warn!(
                 path = %path.display(),
@@ -289,17 +286,17 @@ impl DeploymentRecord {
     }
 }
 
-fn read(path: &Path) -> io::Result<Contents> {
-    let contents: Contents = serde_json::from_slice(&fs::read(path)?)?;
-    DeploymentId::parse(&contents.deployment).map_err(io::Error::other)?;
+fn read(path: &Path) -> CopyResult<Contents> {
+    let contents: Option<Contents> = CopyFile::OffDrives(path).read_json()?;
+    if let Some(contents) = &contents {
+        DeploymentId::parse(&contents.deployment).map_err(io::Error::other)?;
+    }
     Ok(contents)
 }
 
-/// Replaces the file atomically and durably.
-pub(crate) fn write_json(path: &Path, contents: &impl Serialize) -> io::Result<()> {
-    let directory = path.parent().unwrap_or(path);
-    fs::create_dir_all(directory)?;
-    write_atomic(path, &serde_json::to_vec_pretty(contents)?, 0o666)
+/// Returns whether `directory` has an intact record that meets `condition`.
+fn has_record(directory: &Path, condition: impl Fn(&Contents) -> bool) -> bool {
+    matches!(read(&directory.join(FILE_NAME)), Ok(Some(record)) if condition(&record))
 }
 
 /// Makes a path absolute and resolves symbolic links in the part of it that exists.

@@ -24,7 +24,7 @@ use crate::initial_layout::{Code, choose_code};
 
 pub use arguments::{Argument, Arguments, DriveName};
 pub use file::write_initial_registry;
-pub(crate) use file::{LocalCopies, write_registry};
+pub(crate) use file::{FoundRegistries, write_registry};
 pub use summary::{Summary, has_role};
 
 /// The node ID in a single-node deployment.

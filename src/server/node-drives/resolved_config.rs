@@ -8,7 +8,7 @@ use types::NodeId;
 use crate::deployment_record::recorded_registry;
 use crate::error::DiscoveryError;
 use crate::registry::{
-    Argument, Arguments, LocalCopies, Registry, SINGLE_NODE_ID, configured_address,
+    Argument, Arguments, FoundRegistries, Registry, SINGLE_NODE_ID, configured_address,
 };
 
 /// What a node knows about its deployment before it contacts any peer.
@@ -17,7 +17,7 @@ pub struct Resolver {
     configured_id: NodeId,
     arguments: Arguments,
     /// The contents of the local directories in the arguments.
-    copies: LocalCopies,
+    copies: FoundRegistries,
     /// The newest registry on this node.
     pub stored: Option<Registry>,
 }
@@ -39,13 +39,13 @@ impl Resolver {
         let mut this = Self {
             original: original.clone(),
             configured_id,
-            copies: LocalCopies::read(arguments.local_paths()),
+            copies: FoundRegistries::read(arguments.local_paths()),
             arguments,
             stored: None,
         };
         // The record outlives the drives, so it must not keep an erased node from being added again.
         let recorded = recorded.filter(|recorded| this.resolve(recorded.clone()).is_ok());
-        this.copies.registries.extend(recorded);
+        this.copies.registries.intact.extend(recorded);
         this.stored = this.copies.newest(deployment.as_deref()).cloned();
         let (hung, drives) = (this.copies.hung, this.arguments.local_paths().count());
         if this.stored.is_none() && 2 * hung >= drives {
@@ -69,7 +69,7 @@ impl Resolver {
         let unnamed = local
             .map(|drive| &drive.path)
             .filter(|path| self.arguments.local_paths().all(|named| named != *path));
-        let copies = LocalCopies::read(unnamed);
+        let copies = FoundRegistries::read(unnamed);
         copies
             .newest(Some(&stored.deployment))
             .filter(|other| other.supersedes(stored))

@@ -3,10 +3,10 @@
 //! The state is encrypted, because it contains the proposed cluster secret.
 
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use cluster_state::{ClusterSecret, StateCipher};
-use drive::BootstrapFile;
+use drive::{BootstrapFile, CopyError, CopyFile, LocalCopies};
 use quorum::bootstrap::Acceptor;
 use rpc::JoinKey;
 use serde::{Deserialize, Serialize};
@@ -38,6 +38,10 @@ impl StoredState {
     }
 }
 
+fn file_in(directory: &Path) -> CopyFile<'_> {
+    CopyFile::OnDrive(BootstrapFile::AcceptorState, directory)
+}
+
 /// A node's durable bootstrap state.
 pub(crate) struct AcceptorStorage {
     /// The blank drive directories.
@@ -57,24 +61,26 @@ impl AcceptorStorage {
     pub(crate) fn open(directories: Vec<PathBuf>, total: usize, key: &JoinKey) -> io::Result<Self> {
         let cipher = StateCipher::new(&ClusterSecret::from_bytes(*key.subkey(ENCRYPTION_LABEL)));
         let key_id = *key.subkey(KEY_ID_LABEL);
-        let mut state = StoredState::default();
-        let quorum = total / 2 + 1;
-        let mut intact = directories.len();
-        for directory in &directories {
-            let file = BootstrapFile::AcceptorState
-                .read(directory)?
-                .unwrap_or_default();
+        let decode = |file: &[u8]| -> Result<StoredState, CopyError> {
             let Some(encrypted) = file.strip_prefix(&key_id) else {
-                continue;
+                return Ok(StoredState::default());
             };
-            let decrypted = cipher.decrypt(RECORD_NAME, encrypted);
-            let read =
-                decrypted.and_then(|(_, plain)| serde_json::from_slice::<StoredState>(&plain).ok());
-            match read {
-                Some(read) => state = state.merge(read),
+            let (_, plain) = cipher
+                .decrypt(RECORD_NAME, encrypted)
+                .ok_or(CopyError::Damaged)?;
+            Ok(serde_json::from_slice(&plain)?)
+        };
+        let read = |directory: &PathBuf| (directory.clone(), file_in(directory).read(decode));
+        let copies = LocalCopies::from_iter(directories.iter().map(read));
+        let quorum = total / 2 + 1;
+        let mut usable = directories.len();
+        for (directory, error) in copies.unusable {
+            usable -= 1;
+            match error {
+                CopyError::Unreadable(error) => return Err(error),
                 // Skip a damaged file if the rest still intersect every write quorum.
-                None if intact - 1 + quorum > total => intact -= 1,
-                None => {
+                _ if usable + quorum > total => {}
+                _ => {
                     let path = directory.display();
                     return Err(io::Error::other(format!(
                         "{path} holds a damaged sarsen.bootstrap file"
@@ -82,6 +88,10 @@ impl AcceptorStorage {
                 }
             }
         }
+        let state = copies
+            .intact
+            .into_iter()
+            .fold(StoredState::default(), StoredState::merge);
         Ok(Self {
             directories,
             quorum,
@@ -134,7 +144,7 @@ impl AcceptorStorage {
     /// Overwrites and deletes the state once the drives are formatted.
     pub(crate) fn remove_files(&mut self) {
         for directory in &self.directories {
-            if let Err(error) = BootstrapFile::AcceptorState.remove(directory) {
+            if let Err(error) = file_in(directory).write(&[]) {
                 let directory = directory.display();
                 tracing::warn!(%directory, %error, "failed to remove the bootstrap state");
             }
@@ -146,9 +156,7 @@ impl AcceptorStorage {
         let encrypted = self.cipher.encrypt(RECORD_NAME, 0, &plain);
         let encrypted = [&self.key_id[..], &encrypted.map_err(io::Error::other)?].concat();
         let write = |directory: &PathBuf| {
-            let error = BootstrapFile::AcceptorState
-                .write(directory, &encrypted)
-                .err()?;
+            let error = file_in(directory).write(&encrypted).err()?;
             Some(format!("{}: {error}", directory.display()))
         };
         let failed: Vec<String> = self.directories.iter().filter_map(write).collect();

@@ -4,6 +4,8 @@
 //! Of the copies, the cluster state and what a peer returns, the newest one counts.
 
 use std::collections::BTreeMap;
+use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -11,7 +13,7 @@ use bytes::Bytes;
 use cluster_state::{
     CaPhase, CaVersion, ClusterState, Credential, KeyMaterial, NodeCa, SecretVersion, StateCipher,
 };
-use drive::{Drive, MetaWrite};
+use drive::{CopyError, CopyResult, Drive, LocalCopies, MetaWrite};
 use futures_util::future::join_all;
 use node_drives::drive_handle::{DriveHandle, is_online};
 use node_drives::topology::{AdoptionStep, Topology};
@@ -62,30 +64,31 @@ fn authorities(
     Ok((build(ca.issuer())?, trusted))
 }
 
-fn decrypt(cipher: &StateCipher, record: &[u8]) -> Option<NodeCa> {
-    serde_json::from_slice(&cipher.decrypt(RECORD_NAME, record)?.1).ok()
+fn decrypt(cipher: &StateCipher, record: &[u8]) -> Result<NodeCa, CopyError> {
+    let (_, plain) = cipher
+        .decrypt(RECORD_NAME, record)
+        .ok_or(CopyError::Damaged)?;
+    Ok(serde_json::from_slice(&plain)?)
 }
 
-/// Returns a drive's copy, the initial CA if it has none, or `None` if it cannot be read.
-async fn read_copy(handle: &DriveHandle, cipher: &StateCipher) -> Option<NodeCa> {
-    let error = match timeout(DRIVE_TIMEOUT, handle.meta_scan(RECORD_NAME.into())).await {
-        Ok(Ok(records)) => {
-            let Some((_, record)) = records.first() else {
-                return Some(NodeCa::default());
-            };
-            match decrypt(cipher, record) {
-                Some(ca) => return Some(ca),
-                None => "the record is damaged".to_owned(),
-            }
-        }
-        Ok(Err(error)) => error.to_string(),
-        Err(error) => error.to_string(),
+/// Reads a drive's copy. It has none while the CA is the initial one.
+async fn read_copy(handle: &DriveHandle, cipher: &StateCipher) -> (PathBuf, CopyResult<NodeCa>) {
+    let copy = match timeout(DRIVE_TIMEOUT, handle.meta_scan(RECORD_NAME.into())).await {
+        Ok(Ok(records)) => records
+            .first()
+            .map(|(_, record)| decrypt(cipher, record))
+            .transpose(),
+        Ok(Err(error)) => Err(io::Error::other(error).into()),
+        Err(error) => Err(io::Error::other(error).into()),
     };
     // An offline drive has been reported already.
-    if is_online(handle) {
+    if let Err(error) = &copy
+        && is_online(handle)
+    {
+        let error = error.to_string();
         tracing::warn!(drive = %handle.path().display(), error, "failed to read the node CA");
     }
-    None
+    (handle.path().to_owned(), copy)
 }
 
 impl CaManager {
@@ -95,14 +98,13 @@ impl CaManager {
             .local_handles()
             .map(|handle| read_copy(handle, &topology.cipher))
             .collect();
-        let copies: Vec<NodeCa> = join_all(reads).await.into_iter().flatten().collect();
-        if copies.is_empty() {
+        let copies = LocalCopies::from_iter(join_all(reads).await);
+        if copies.intact.is_empty() && copies.missing == 0 {
             tracing::warn!(
                 "no drive could be read for the node CA; using generation 0 until a peer or the cluster state supplies a newer one"
             );
         }
-        let newest = copies.into_iter().max_by_key(NodeCa::version);
-        let current = newest.unwrap_or_default();
+        let current = copies.newest(NodeCa::version).cloned().unwrap_or_default();
         let (issuer, trusted) = authorities(topology, &current)?;
         Ok(Arc::new(Self {
             topology: Arc::clone(topology),
@@ -200,7 +202,7 @@ impl CaManager {
         // Only a holder of this node's CA may replace its secret.
         let current = self.current();
         let is_trusted = |ca: &NodeCa| *ca == current || ca.is_successor_of(&current);
-        let ca = decrypt(&cipher, &response.record).filter(is_trusted).ok_or(
+        let ca = decrypt(&cipher, &response.record).ok().filter(is_trusted).ok_or(
             "the peer's CA does not descend from this node's; check the mounts, or replace the outdated node",
         )?;
         if let Some(update) = update {

@@ -39,6 +39,7 @@ mod format_level;
 pub mod fuzz;
 mod heal_watermarks;
 mod index;
+mod local_copies;
 #[cfg(any(test, feature = "memory"))]
 mod memory;
 mod namespace;
@@ -73,6 +74,7 @@ pub use files::{
 };
 pub use format_level::{FormatLevel, TooNew, TooOld};
 pub use heal_watermarks::HealWatermarks;
+pub use local_copies::{CopyError, CopyFile, CopyResult, CopyWrites, LocalCopies};
 #[cfg(any(test, feature = "memory"))]
 pub use memory::{Fault, MemoryDrive};
 pub use namespace::{Qualify, Unqualify};

@@ -1,10 +1,9 @@
 //! The copies of the registry that a node reads before it opens its drives.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::path::{Path, PathBuf};
 
-use drive::{BootstrapFile, Identity, inspect};
+use drive::{BootstrapFile, CopyError, CopyFile, Identity, LocalCopies, inspect};
 use sha2::{Digest, Sha256};
 
 use super::Registry;
@@ -14,40 +13,41 @@ use crate::directories::{INSPECT_TIMEOUT, drive_format, run_parallel};
 const FILE_PREFIX: &str = "{\"check\":\"";
 
 /// The registries and drive identities in some directories.
-#[derive(Default)]
-pub(crate) struct LocalCopies {
-    pub(crate) registries: Vec<Registry>,
+pub(crate) struct FoundRegistries {
+    pub(crate) registries: LocalCopies<Registry>,
     pub(crate) identities: BTreeMap<PathBuf, Identity>,
     /// The number of directories that timed out.
     pub(crate) hung: usize,
 }
 
-impl LocalCopies {
+impl FoundRegistries {
     /// Reads the directories in parallel. Blocks, with a timeout.
     pub(crate) fn read<'a>(paths: impl Iterator<Item = &'a PathBuf>) -> Self {
         let reads = paths.cloned().map(|path| {
             move || {
-                let file = BootstrapFile::Registry.read(&path).ok().flatten();
-                let identity =
-                    drive_format(&inspect(&path)).map(|drive| (path, drive.identity.clone()));
-                (file.and_then(|file| decode_registry_file(&file)), identity)
+                let file = CopyFile::OnDrive(BootstrapFile::Registry, &path);
+                let copy = file.read(|file| decode_registry_file(file).ok_or(CopyError::Damaged));
+                let identity = drive_format(&inspect(&path))
+                    .map(|drive| (path.clone(), drive.identity.clone()));
+                ((path, copy), identity)
             }
         });
-        let mut copies = Self::default();
-        for result in run_parallel(reads.collect(), INSPECT_TIMEOUT) {
-            copies.hung += usize::from(result.is_none());
-            let (registry, identity) = result.unwrap_or_default();
-            copies.registries.extend(registry);
-            copies.identities.extend(identity);
+        let results = run_parallel(reads.collect(), INSPECT_TIMEOUT);
+        let hung = results.iter().filter(|result| result.is_none()).count();
+        let (copies, identities): (Vec<_>, Vec<_>) = results.into_iter().flatten().unzip();
+        Self {
+            registries: copies.into_iter().collect(),
+            identities: identities.into_iter().flatten().collect(),
+            hung,
         }
-        copies
     }
 
     /// Returns the newest registry of the `preferred` deployment, or else of the most common one.
     pub(crate) fn newest(&self, preferred: Option<&str>) -> Option<&Registry> {
-        self.registries.iter().max_by_key(|registry| {
+        self.registries.newest(|registry| {
             let same = self
                 .registries
+                .intact
                 .iter()
                 .filter(|other| other.deployment == registry.deployment);
             (
@@ -66,17 +66,12 @@ pub(crate) fn short_hash(text: &str) -> String {
 
 /// Writes a JSON registry to one drive, and returns whether that succeeded. Blocks.
 pub(crate) fn write_registry(path: &Path, text: &str) -> bool {
-    let written = BootstrapFile::Registry.write(path, &encode_registry_file(text));
-    log_failure(path, written)
+    CopyFile::OnDrive(BootstrapFile::Registry, path).store(&encode_registry_file(text))
 }
 
 /// Like [`write_registry`], for a directory that a starting node is about to format.
 pub fn write_initial_registry(path: &Path, text: &str) -> bool {
     let written = BootstrapFile::Registry.write_before_format(path, &encode_registry_file(text));
-    log_failure(path, written)
-}
-
-fn log_failure(path: &Path, written: io::Result<()>) -> bool {
     if let Err(error) = &written {
         tracing::warn!(path = %path.display(), %error, "failed to write the cluster registry");
     }

@@ -206,7 +206,7 @@ fn loads_newest_registry_of_recorded_or_most_common_deployment() {
         assert!(write_initial_registry(&path, &registry.to_json()));
         path
     });
-    let copies = LocalCopies::read(paths.iter());
+    let copies = FoundRegistries::read(paths.iter());
     assert_eq!(
         [None, Some("other")].map(|recorded| copies.newest(recorded).unwrap().revision),
         [2, 9]

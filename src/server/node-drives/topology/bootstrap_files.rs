@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_state::{ClusterState, Command, KeysChange};
-use drive::{BootstrapFile, Drive, PathState};
+use drive::{CopyWrites, Drive, PathState};
 use futures_util::future::{BoxFuture, join};
 use kms::UsedMasterKeys;
 use tokio::sync::watch;
@@ -121,19 +121,6 @@ pub fn flush_bootstrap_files<'a>(
     })
 }
 
-/// Writes a bootstrap file, or removes it if `bytes` is empty. Returns whether that succeeded.
-pub(super) fn write(file: BootstrapFile, path: &Path, bytes: &[u8]) -> bool {
-    let written = if bytes.is_empty() {
-        file.remove(path)
-    } else {
-        file.write(path, bytes)
-    };
-    if let Err(error) = &written {
-        tracing::warn!(path = %path.display(), ?file, %error, "failed to write a bootstrap file");
-    }
-    written.is_ok()
-}
-
 /// A drive stays open for a few seconds after another one has taken its place. Blocks.
 fn holds_other_drive(path: &Path, id: DriveId) -> bool {
     match drive::inspect(path) {
@@ -147,10 +134,7 @@ fn holds_other_drive(path: &Path, id: DriveId) -> bool {
 impl Topology {
     /// Runs a job on the path of each local drive. The result is `None` for a drive that is not
     /// open, and `Some(false)` on a timeout or if another drive has appeared at its path.
-    pub(crate) fn on_open_drives<W>(
-        &self,
-        work_for: impl Fn(&Arc<DriveHandle>) -> W,
-    ) -> Vec<Option<bool>>
+    pub(crate) fn on_open_drives<W>(&self, work_for: impl Fn(&Arc<DriveHandle>) -> W) -> CopyWrites
     where
         W: FnOnce(&Path) -> bool + Send + 'static,
     {
@@ -160,8 +144,10 @@ impl Topology {
             move || path.map(|path| !holds_other_drive(&path, id) && work(&path))
         };
         let done = run_parallel(self.local_handles().map(work).collect(), OPEN_TIMEOUT);
-        done.into_iter()
-            .map(|done| done.unwrap_or(Some(false)))
-            .collect()
+        CopyWrites(
+            done.into_iter()
+                .map(|done| done.unwrap_or(Some(false)))
+                .collect(),
+        )
     }
 }

@@ -212,7 +212,6 @@ impl Topology {
             let drives = self.local_handles().map(|handle| handle.path());
             record_registry(directory, registry, &Vec::from_iter(drives));
         }
-        let written = written.into_iter().flatten();
-        2 * written.clone().filter(|written| *written).count() > written.count()
+        written.has_majority()
     }
 }

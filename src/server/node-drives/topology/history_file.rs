@@ -7,16 +7,14 @@
 //! The file also names the oldest secret that may open the drive. With an older one, a node would
 //! take its newest records for damaged ones, and fall back to outdated copies.
 
-use std::fs;
 use std::path::Path;
 
 use cluster_state::{ClusterSecret, SecretHistory, SecretVersion};
-use drive::{BootstrapFile, DriveFormat};
+use drive::{BootstrapFile, CopyError, CopyFile, CopyWrites, DriveFormat};
 use serde::{Deserialize, Serialize};
 
 use crate::directories::map_drives;
 use crate::topology::Topology;
-use crate::topology::bootstrap_files::write;
 
 /// The name of the copy in the state directory.
 const COPY_NAME: &str = "cluster-secret-history";
@@ -51,15 +49,10 @@ impl HistoryFile {
         serde_json::from_slice(text).ok().filter(|_| is_intact)
     }
 
-    /// Reads a drive's file. A missing or damaged one counts as empty.
-    fn read(drive: &Path) -> Self {
-        let bytes = BootstrapFile::SecretHistory.read(drive).ok().flatten();
-        Self::decode(&bytes.unwrap_or_default()).unwrap_or_default()
-    }
-
-    fn read_copy(directory: &Path) -> Self {
-        let bytes = fs::read(directory.join(COPY_NAME));
-        Self::decode(&bytes.unwrap_or_default()).unwrap_or_default()
+    /// Reads a file. An unusable one requires no secret, and opens with none.
+    fn read(file: CopyFile<'_>) -> Self {
+        let read = file.read(|bytes| Self::decode(bytes).ok_or(CopyError::Damaged));
+        read.ok().flatten().unwrap_or_default()
     }
 
     fn decrypt<'a>(&'a self, secret: &'a ClusterSecret) -> impl Iterator<Item = SecretHistory> {
@@ -74,9 +67,13 @@ impl HistoryFile {
     }
 }
 
+fn file_on(drive: &Path) -> CopyFile<'_> {
+    CopyFile::OnDrive(BootstrapFile::SecretHistory, drive)
+}
+
 /// Whether a drive has records of a secret that `history` lacks. They must not be overwritten.
 pub(super) fn needs_unknown_secret(drive: &Path, history: &SecretHistory) -> bool {
-    !history.has_version(HistoryFile::read(drive).required)
+    !history.has_version(HistoryFile::read(file_on(drive)).required)
 }
 
 /// Why a secret does not open the drives.
@@ -102,12 +99,12 @@ impl SecretCheck {
         state_dir: Option<&Path>,
         received: &str,
     ) -> Self {
-        let mut files = map_drives(drives, |path, _| HistoryFile::read(path));
+        let mut files = map_drives(drives, |path, _| HistoryFile::read(file_on(path)));
         // The copy may be left from other drives, so it cannot tell what these require.
         let copy = state_dir.filter(|_| !drives.is_empty());
         files.extend(copy.map(|directory| HistoryFile {
             required: SecretVersion::default(),
-            ..HistoryFile::read_copy(directory)
+            ..HistoryFile::read(CopyFile::Private(&directory.join(COPY_NAME)))
         }));
         files.push(HistoryFile {
             required: SecretVersion::default(),
@@ -151,7 +148,7 @@ impl Topology {
             // A file that also opens with the secret of a failed rotation stays as it is.
             self.write_history(&[&history], Some(&history))
         });
-        written.is_none_or(|written| !written.contains(&Some(false)))
+        written.is_none_or(|written| written.is_complete())
     }
 
     /// Writes a [`HistoryFile::new`] to the state directory and the open drives, except where the
@@ -160,33 +157,26 @@ impl Topology {
         &self,
         histories: &[&SecretHistory],
         unless_current: Option<&SecretHistory>,
-    ) -> Vec<Option<bool>> {
+    ) -> CopyWrites {
         let (Some(file), Some(&newest)) = (HistoryFile::new(histories), histories.last()) else {
-            return vec![Some(false)];
+            return CopyWrites(vec![Some(false)]);
         };
         let bytes = file.encode();
         let is_kept = unless_current.cloned();
         let is_kept =
             move |file: HistoryFile| is_kept.as_ref().is_some_and(|it| file.is_current(it));
-        if let Some(directory) = &self.record_dir
-            && !is_kept(HistoryFile::read_copy(directory))
+        if let Some(path) = self.record_dir.as_ref().map(|dir| dir.join(COPY_NAME))
+            && !is_kept(HistoryFile::read(CopyFile::Private(&path)))
         {
-            write_copy(&directory.join(COPY_NAME), &bytes);
+            CopyFile::Private(&path).store(&bytes);
         }
         self.on_open_drives(|_| {
             let (bytes, newest, is_kept) = (bytes.clone(), newest.clone(), is_kept.clone());
             move |path: &Path| {
-                is_kept(HistoryFile::read(path))
-                    || !needs_unknown_secret(path, &newest)
-                        && write(BootstrapFile::SecretHistory, path, &bytes)
+                is_kept(HistoryFile::read(file_on(path)))
+                    || !needs_unknown_secret(path, &newest) && file_on(path).store(&bytes)
             }
         })
-    }
-}
-
-fn write_copy(path: &Path, bytes: &[u8]) {
-    if let Err(error) = support::write_atomic(path, bytes, 0o600) {
-        tracing::warn!(path = %path.display(), %error, "failed to store the earlier cluster secrets");
     }
 }
 

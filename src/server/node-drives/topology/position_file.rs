@@ -1,16 +1,16 @@
 //! Stores this node's Raft position beside its deployment record
 //! (`docs/internals/cluster-state.md`).
 
-use std::path::{Path, PathBuf};
+use std::io;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::{fs, io};
 
 use cluster_state::{PositionStore, RaftPosition};
+use drive::CopyFile;
 use futures_util::future::BoxFuture;
 use tokio::task::spawn_blocking;
 
-use crate::deployment_record::write_json;
 use crate::topology::Topology;
 
 struct PositionFile {
@@ -21,14 +21,17 @@ struct PositionFile {
 
 impl PositionStore for PositionFile {
     fn load(&self) -> RaftPosition {
-        serde_json::from_slice(&fs::read(&self.path).unwrap_or_default()).unwrap_or_default()
+        // The position is only a further check of the drives, so a node can start without it.
+        let stored = CopyFile::OffDrives(&self.path).read_json();
+        stored.ok().flatten().unwrap_or_default()
     }
 
     fn store(&self, position: RaftPosition) -> BoxFuture<'static, bool> {
         let path = self.path.clone();
         let is_failing = Arc::clone(&self.is_failing);
         let write = move || {
-            let written = write_json(&path, &position);
+            let file = CopyFile::OffDrives(&path);
+            let written = file.write_json(&position);
             if !is_failing.swap(written.is_err(), Ordering::Relaxed)
                 && let Err(error) = &written
             {
@@ -38,15 +41,10 @@ impl PositionStore for PositionFile {
                     "failed to record the Raft position; outdated drives may go undetected"
                 );
             }
-            written.is_ok() || !path.exists() || remove(&path).is_ok()
+            written.is_ok() || file.write(&[]).is_ok()
         };
         Box::pin(async move { spawn_blocking(write).await.unwrap_or(false) })
     }
-}
-
-fn remove(path: &Path) -> io::Result<()> {
-    fs::remove_file(path)?;
-    fs::File::open(path.parent().unwrap_or(path))?.sync_all()
 }
 
 impl Topology {
@@ -75,7 +73,7 @@ impl Topology {
     ///
     /// Fails if the file exists and cannot be removed.
     pub fn reset_position(&self) -> io::Result<()> {
-        let path = self.position_path().filter(|path| path.exists());
-        path.as_deref().map_or(Ok(()), remove)
+        self.position_path()
+            .map_or(Ok(()), |path| CopyFile::OffDrives(&path).write(&[]))
     }
 }

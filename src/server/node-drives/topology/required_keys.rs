@@ -7,12 +7,11 @@
 //! The file also holds a copy of the random built-in key versions, so that they survive the loss of
 //! the cluster state or the restore of an older backup.
 
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use cluster_state::{KeyVersions, MasterKeyState, RewrapJob, RewrapJobState, StateCipher};
-use drive::{BootstrapFile, DriveFormat};
+use drive::{BootstrapFile, CopyError, CopyFile, CopyResult, DriveFormat, LocalCopies};
 use kms::{StaticKeys, UsedMasterKeys, newest_key_path};
 use parking_lot::Mutex;
 use server_config::KmsConfig;
@@ -20,7 +19,6 @@ use server_config::KmsConfig;
 use crate::directories::map_drives;
 use crate::error::MissingKey;
 use crate::topology::Topology;
-use crate::topology::bootstrap_files::write;
 use crate::topology::history_file::needs_unknown_secret;
 
 const RECORD_NAME: &[u8] = b"sarsen.keys";
@@ -38,71 +36,50 @@ pub(crate) struct RequiredKeys {
     unreadable: Option<PathBuf>,
 }
 
-/// What a drive has in place of the file.
-enum StoredKeys {
-    Missing,
-    Damaged,
-    Intact(RequiredKeys),
-}
-
 impl RequiredKeys {
-    /// Reads and merges the files of `drives`, skipping damaged ones.
+    /// Reads and merges the files of `drives`, skipping unusable ones.
     pub(crate) fn load(drives: &[(&Path, &DriveFormat)], cipher: &StateCipher) -> Self {
         let cipher = cipher.clone();
-        let read =
-            move |path: &Path, _: &DriveFormat| (path.to_owned(), Self::read_file(path, &cipher));
-        let mut required = Self::default();
-        let (mut has_intact, mut unreadable) = (false, None);
-        for (path, file) in map_drives(drives, read) {
-            match file {
-                Ok(StoredKeys::Intact(file)) => {
-                    has_intact = true;
-                    required.versions.merge(&file.versions);
-                    required.add(file.since, file.used);
-                }
-                Ok(StoredKeys::Missing) => {}
-                Ok(StoredKeys::Damaged) | Err(_) => _ = unreadable.get_or_insert(path),
-            }
+        let read = move |path: &Path, _: &DriveFormat| (path.to_owned(), Self::read(path, &cipher));
+        let copies = LocalCopies::from_iter(map_drives(drives, read));
+        let mut required = Self {
+            unreadable: copies.unknown_at().map(Path::to_owned),
+            ..Self::default()
+        };
+        for file in copies.intact {
+            required.versions.merge(&file.versions);
+            required.add(file.since, file.used);
         }
-        required.unreadable = unreadable.filter(|_| !has_intact);
         required
     }
 
-    /// Reads a drive's file. A missing or damaged one counts as empty. Logs and returns I/O errors.
-    fn read(path: &Path, cipher: &StateCipher) -> io::Result<Self> {
-        Ok(match Self::read_file(path, cipher)? {
-            StoredKeys::Intact(file) => file,
-            StoredKeys::Missing | StoredKeys::Damaged => Self::default(),
-        })
-    }
-
-    fn read_file(path: &Path, cipher: &StateCipher) -> io::Result<StoredKeys> {
-        let record = match BootstrapFile::MasterKeys.read(path) {
-            // `BootstrapFile::read` also returns `None` if it cannot open the directory.
-            Ok(None) => std::fs::read_dir(path).and_then(|_| BootstrapFile::MasterKeys.read(path)),
-            result => result,
-        };
-        let record = record.inspect_err(|error| {
-            tracing::warn!(
-                path = %path.display(),
-                %error,
-                "cannot read sarsen.keys; it is not overwritten, as it may hold the last copy of a master key"
-            );
-        })?;
-        let Some(record) = record else {
-            return Ok(StoredKeys::Missing);
-        };
-        let read = || {
-            let (since, text) = cipher.decrypt(RECORD_NAME, &record)?;
-            let (used, versions) = serde_json::from_slice(&text).ok()?;
-            Some(Self {
+    /// Reads a drive's file, and logs why it must not be overwritten, if so.
+    fn read(path: &Path, cipher: &StateCipher) -> CopyResult<Self> {
+        let read = CopyFile::OnDrive(BootstrapFile::MasterKeys, path).read(|record| {
+            let (since, text) = cipher
+                .decrypt(RECORD_NAME, record)
+                .ok_or(CopyError::Damaged)?;
+            let (used, versions) = serde_json::from_slice(&text)?;
+            Ok(Self {
                 since,
                 used,
                 versions,
                 unreadable: None,
             })
+        });
+        let read = match read {
+            // A drive whose directory has disappeared may return with the file.
+            Ok(None) => path.metadata().map(|_| None).map_err(CopyError::from),
+            read => read,
         };
-        Ok(read().map_or(StoredKeys::Damaged, StoredKeys::Intact))
+        if let Err(error @ (CopyError::Unreadable(_) | CopyError::TooNew(_))) = &read {
+            tracing::warn!(
+                path = %path.display(),
+                %error,
+                "cannot read sarsen.keys; it is not overwritten, as it may hold the last copy of a master key"
+            );
+        }
+        read
     }
 
     /// Replaces a drive's file with `record`, the encrypted form of `self`, unless that could lose
@@ -117,12 +94,15 @@ impl RequiredKeys {
         if needs_unknown_secret(path, &cipher.history()) {
             return false;
         }
-        let Ok(stored) = Self::read(path, cipher) else {
-            return false;
+        let stored = match Self::read(path, cipher) {
+            Ok(stored) => stored.unwrap_or_default(),
+            Err(CopyError::Damaged) => Self::default(),
+            Err(CopyError::Unreadable(_) | CopyError::TooNew(_)) => return false,
         };
+        let file = CopyFile::OnDrive(BootstrapFile::MasterKeys, path);
         let unknown = stored.versions.missing_from(&self.versions, usize::MAX);
         found.lock().merge(&unknown);
-        unknown.is_empty() && (stored == *self || write(BootstrapFile::MasterKeys, path, record))
+        unknown.is_empty() && (stored == *self || file.store(record))
     }
 
     fn add(&mut self, since: u64, used: impl IntoIterator<Item = (String, u64)>) {
@@ -229,7 +209,7 @@ impl Topology {
             // A drive that was offline or unreadable at startup may have further versions.
             let found = found.lock();
             if found.is_empty() {
-                return !done.contains(&Some(false));
+                return done.is_complete();
             }
             required.versions.merge(&found);
         }
@@ -309,7 +289,9 @@ mod tests {
         assert!(update());
         assert!(node.topology.persisted_key_versions().get(5).is_some());
         for drive in 0..DRIVES {
-            let stored = RequiredKeys::read(&dir.path().join(drive.to_string()), &cipher).unwrap();
+            let stored = RequiredKeys::read(&dir.path().join(drive.to_string()), &cipher)
+                .unwrap()
+                .unwrap();
             assert!(stored.versions.get(5).is_some(), "drive {drive}");
         }
         node.stop().await;

@@ -1,14 +1,12 @@
 //! Detects drives that have lost acknowledged writes.
 
 use std::collections::BTreeMap;
-use std::fs;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use drive::{Drive, LocalDrive, Options, RebuildState};
+use drive::{CopyFile, Drive, LocalDrive, Options, RebuildState};
 use futures_util::future::{BoxFuture, join_all};
 
-use crate::deployment_record::write_json;
 use crate::drive_handle::{DriveHandle, close, open_drive};
 use crate::topology::Topology;
 
@@ -139,9 +137,10 @@ impl Topology {
     }
 
     fn load_drive_positions(&self) -> DrivePositions {
-        let text = self.drive_positions_path().map(fs::read);
-        let text = text.and_then(Result::ok).unwrap_or_default();
-        serde_json::from_slice(&text).unwrap_or_default()
+        let read = |path: PathBuf| CopyFile::OffDrives(&path).read_json().ok()?;
+        self.drive_positions_path()
+            .and_then(read)
+            .unwrap_or_default()
     }
 
     /// Records the log positions of the local drives off those drives, unless they are `stored`
@@ -156,7 +155,7 @@ impl Topology {
         };
         let positions: DrivePositions = self.local_handles().filter_map(entry).collect();
         if let Some(path) = self.drive_positions_path().filter(|_| positions != stored)
-            && let Err(error) = write_json(&path, &positions)
+            && let Err(error) = CopyFile::OffDrives(&path).write_json(&positions)
         {
             // The Raft position is in the same directory, and its writer logs a warning.
             tracing::debug!(path = %path.display(), %error, "failed to record the drives' log positions");

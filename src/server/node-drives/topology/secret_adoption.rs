@@ -10,7 +10,7 @@
 use std::time::{Duration, Instant};
 
 use cluster_state::{ClusterSecret, Credential, SecretHistory, State};
-use drive::FormatLevel;
+use drive::{CopyWrites, FormatLevel};
 
 use crate::topology::Topology;
 use crate::topology::secret::SecretLocation;
@@ -85,13 +85,13 @@ impl Topology {
     /// Fails unless every set of drives that can start this node has a drive with the new file.
     fn write_history_durably(&self, histories: &[&SecretHistory]) -> Result<(), String> {
         let written = self.write_history(histories, None);
-        let holders = self.local_handles().zip(written);
+        let holders = self.local_handles().zip(written.0);
         let holders = holders.filter(|(handle, _)| handle.stores_state());
-        let results = Vec::from_iter(holders.map(|(_, written)| written));
-        let done = results.iter().filter(|it| **it == Some(true)).count();
+        let written = CopyWrites(holders.map(|(_, written)| written).collect());
+        let (done, total) = (written.stored(), written.0.len());
         // A node can run on half of its drives. The state directory then covers the others.
-        let is_half = 2 * done == results.len() && !results.contains(&Some(false));
-        if done > 0 && (2 * done > results.len() || is_half) {
+        let is_half = 2 * done == total && written.is_complete();
+        if done > 0 && (2 * done > total || is_half) {
             Ok(())
         } else {
             Err("too few drives are writable to store the new cluster secret".to_owned())

@@ -10,7 +10,7 @@ use std::sync::OnceLock;
 
 use argon2::{Algorithm, Argon2, Params, Version};
 use cluster_state::{ClusterSecret, Share};
-use drive::BootstrapFile;
+use drive::{BootstrapFile, CopyError, CopyFile};
 use types::{DeploymentId, NodeId};
 use zeroize::Zeroizing;
 
@@ -157,13 +157,12 @@ fn decode_file(deployment: DeploymentId, file: &[u8]) -> Option<Vec<DriveShare>>
     (checksum(deployment, shares) == *sum).then(|| decoded.collect())?
 }
 
-/// Reads a drive's shares, newest first. Returns `None` if its file is damaged or from another
-/// deployment.
+/// Reads a drive's shares, newest first. Returns `None` if its file is unreadable, damaged or from
+/// another deployment.
 pub(super) fn read_file(deployment: DeploymentId, drive: &Path) -> Option<Vec<DriveShare>> {
-    match BootstrapFile::SecretCopies.read(drive).ok()? {
-        Some(file) => decode_file(deployment, &file),
-        None => Some(Vec::new()),
-    }
+    let decode = |file: &[u8]| decode_file(deployment, file).ok_or(CopyError::Damaged);
+    let held = CopyFile::OnDrive(BootstrapFile::SecretCopies, drive).read(decode);
+    held.ok().map(Option::unwrap_or_default)
 }
 
 /// Groups the shares that have the same key, and combines each group that is large enough.

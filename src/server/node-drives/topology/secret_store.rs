@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use cluster_state::{ClusterSecret, ClusterState};
-use drive::{BootstrapFile, Drive, FormatLevel};
+use drive::{BootstrapFile, CopyFile, Drive, FormatLevel};
 use futures_util::future::BoxFuture;
 use membership::Membership;
 use parking_lot::Mutex;
@@ -24,7 +24,7 @@ use crate::topology::secret::SecretLocation;
 use crate::topology::secret_copies::{
     DriveShare, Placement, Plan, Relevance, encode_file, read_file,
 };
-use crate::topology::{Topology, bootstrap_files, secret_file};
+use crate::topology::{Topology, secret_file};
 
 /// Interval for checking the drives and the peers for changes.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -164,7 +164,7 @@ fn generation(
 
 fn write_shares(deployment: DeploymentId, drive: &Path, shares: &[DriveShare]) -> bool {
     let file = encode_file(deployment, shares);
-    bootstrap_files::write(BootstrapFile::SecretCopies, drive, &file)
+    CopyFile::OnDrive(BootstrapFile::SecretCopies, drive).store(&file)
 }
 
 fn index_of(handle: &Arc<DriveHandle>, holders: &[Arc<DriveHandle>]) -> Option<usize> {
@@ -321,7 +321,7 @@ impl Topology {
                 is_complete
             }
         });
-        !written.contains(&Some(false))
+        written.is_complete()
     }
 
     /// Removes shares and damaged files from the open drives. Returns whether that succeeded.
@@ -348,7 +348,7 @@ impl Topology {
                         || is_read_only)
             }
         });
-        !written.contains(&Some(false))
+        written.is_complete()
     }
 
     /// Returns whether enough peers have stored their part of a generation to complete this node's

@@ -9,11 +9,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use cluster_state::Share;
-use drive::{BootstrapFile, Drive, DriveFormat};
+use drive::{BootstrapFile, CopyError, CopyFile, Drive, DriveFormat};
 use types::DeploymentId;
 
 use crate::drive_handle::DriveHandle;
-use crate::topology::{Topology, bootstrap_files};
+use crate::topology::Topology;
 
 fn checksum(deployment: DeploymentId, shares: &[u8]) -> [u8; 32] {
     let all = [&deployment.to_bytes()[..], shares].concat();
@@ -27,16 +27,15 @@ fn encode_file(deployment: DeploymentId, shares: &[Share]) -> Vec<u8> {
 
 /// Reads the shares at `path`. Returns none if the file is damaged or from another deployment.
 fn read_shares(deployment: DeploymentId, path: &Path) -> Vec<Share> {
-    let file = BootstrapFile::SecretShare
-        .read(path)
-        .ok()
-        .flatten()
-        .unwrap_or_default();
-    let valid = file.split_last_chunk();
-    let valid = valid.filter(|(shares, sum)| checksum(deployment, shares) == **sum);
-    let shares = valid.map_or(&[][..], |(shares, _)| shares);
-    let shares = shares.chunks(Share::LEN).filter_map(Share::decode);
-    shares.collect()
+    let held = CopyFile::OnDrive(BootstrapFile::SecretShare, path).read(|file| {
+        let valid = file.split_last_chunk();
+        let valid = valid.filter(|(shares, sum)| checksum(deployment, shares) == **sum);
+        let (shares, _) = valid.ok_or(CopyError::Damaged)?;
+        Ok(Vec::from_iter(
+            shares.chunks(Share::LEN).filter_map(Share::decode),
+        ))
+    });
+    held.ok().flatten().unwrap_or_default()
 }
 
 /// Reads the shares of a drive that is not open yet.
@@ -46,7 +45,7 @@ pub(super) fn read_from_drive(path: &Path, drive: &DriveFormat) -> Vec<Share> {
 
 fn write(deployment: DeploymentId, path: &Path, shares: &[Share]) -> bool {
     let file = (!shares.is_empty()).then(|| encode_file(deployment, shares));
-    bootstrap_files::write(BootstrapFile::SecretShare, path, &file.unwrap_or_default())
+    CopyFile::OnDrive(BootstrapFile::SecretShare, path).store(&file.unwrap_or_default())
 }
 
 /// Returns the number of shares needed to reconstruct the secret: half of the drives, the fewest
@@ -70,8 +69,8 @@ impl Topology {
 
     /// Overwrites and removes the shares on the open drives. Returns whether that succeeded.
     pub(super) fn remove_level_9_shares(&self) -> bool {
-        let remove = |path: &Path| bootstrap_files::write(BootstrapFile::SecretShare, path, &[]);
-        let is_removed = !self.on_open_drives(|_| remove).contains(&Some(false));
+        let remove = |path: &Path| CopyFile::OnDrive(BootstrapFile::SecretShare, path).store(&[]);
+        let is_removed = self.on_open_drives(|_| remove).is_complete();
         if is_removed {
             tracing::info!("removed the unencrypted shares of the cluster secret from the drives");
         }
@@ -103,11 +102,11 @@ impl Topology {
             // A drive was added or removed meanwhile, so the results cannot be matched.
             return false;
         }
-        let mut handles = local.into_iter().zip(&written);
+        let mut handles = local.into_iter().zip(&written.0);
         if handles.any(|(handle, written)| {
             *written != Some(true) && self.share_for(handle, holders).is_some()
         }) {
-            return !written.contains(&Some(false));
+            return written.is_complete();
         }
         let cleared = self.on_open_drives(|handle| {
             let expected = self.share_for(handle, holders);
@@ -119,6 +118,6 @@ impl Topology {
                     || write(deployment, path, expected.as_slice())
             }
         });
-        !cleared.contains(&Some(false))
+        cleared.is_complete()
     }
 }

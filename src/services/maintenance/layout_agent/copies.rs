@@ -3,9 +3,11 @@
 //! A restore or forced recovery can bring back rows whose data has since moved. The drives of a node
 //! with a newer copy then reject requests until the cluster state has adopted it.
 
+use std::path::PathBuf;
 use std::time::Duration;
 
 use cluster_state::Shared;
+use drive::{CopyResult, LocalCopies};
 use futures_util::future::BoxFuture;
 use layout::{Layout, LayoutChange};
 use store::{Mover, Store};
@@ -28,18 +30,13 @@ pub fn load_layout(store: &Store) -> BoxFuture<'_, ()> {
 async fn load_newest(mover: &Mover) -> Option<Option<Layout>> {
     let mut encoded = mover.load_layouts().await?;
     encoded.dedup();
-    let copies = encoded.iter().filter_map(|bytes| {
-        let copy = serde_json::from_slice::<Layout>(bytes);
-        copy.inspect_err(
-            |error| tracing::error!(%error, "failed to decode a drive's copy of the layout"),
-        )
-        .ok()
-    });
-    Some(
-        copies
-            .max_by_key(|copy| copy.revision)
-            .inspect(|newest| mover.require_revision(newest.revision)),
-    )
+    let decode = |bytes: &[u8]| -> CopyResult<Layout> { Ok(Some(serde_json::from_slice(bytes)?)) };
+    let copies = LocalCopies::from_iter(encoded.iter().map(|bytes| (PathBuf::new(), decode(bytes))));
+    for (_, error) in &copies.unusable {
+        tracing::error!(%error, "failed to decode a drive's copy of the layout");
+    }
+    let newest = copies.newest(|copy| copy.revision);
+    Some(newest.inspect(|newest| mover.require_revision(newest.revision)).cloned())
 }
 
 impl Agent {
