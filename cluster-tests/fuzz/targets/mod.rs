@@ -59,19 +59,19 @@ pub(crate) const ALL: &[Target] = &[
     Target::new("tar_archive", ::s3_api::fuzz::tar_archive),
     Target::new("zip_directory", ::s3_api::fuzz::zip_directory),
     // The admin API and STS.
-    Target::new("admin_request", admin_api::fuzz::admin_request),
+    Target::new("admin_request", admin::fuzz::admin_request),
     Target::new("admin_encryption", credentials::admin_encryption),
-    Target::new("admin_json", admin_api::fuzz::admin_json),
-    Target::new("admin_settings", admin_api::fuzz::admin_settings),
+    Target::new("admin_json", admin::fuzz::admin_json),
+    Target::new("admin_settings", admin::fuzz::admin_settings),
     // An archive may expand to 64 MiB, in a buffer that grows by doubling.
     Target {
         heap_bytes_max: 256 << 20,
-        ..Target::new("admin_archive", admin_api::fuzz::admin_archive)
+        ..Target::new("admin_archive", admin::fuzz::admin_archive)
     },
     Target::new("release_bundle", cluster::release_bundle),
-    Target::new("batch_job", admin_api::fuzz::batch_job),
-    Target::new("sts_request", admin_api::fuzz::sts_request),
-    Target::new("oidc_token", admin_api::fuzz::oidc_token),
+    Target::new("batch_job", admin::fuzz::batch_job),
+    Target::new("sts_request", sts::fuzz::sts_request),
+    Target::new("oidc_token", sts::fuzz::oidc_token),
     Target::new("ldap_name", credentials::ldap_name),
     // Other nodes.
     Target::new("join_exchange", rpc::fuzz::join_exchange),

@@ -1,9 +1,4 @@
-//! The Security Token Service (STS) API, which issues temporary credentials.
-//!
-//! Sessions are not stored in the cluster state. The token contains the session (`auth::Session`),
-//! so every node accepts it immediately.
-
-pub(crate) mod request;
+//! Issues temporary credentials.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,27 +9,26 @@ use auth::{
     Action, ConditionValues, Endpoint, Owner, PayloadHash, RequestView, SecretKey, Session,
     VerifiedSignature,
 };
+use bytes::Bytes;
 use cluster_state::{
     ClusterState, Command, Credential, FormatLevel, IdentityChange, Principal, State, Suspension,
 };
 use http::header::{AUTHORIZATION, CONNECTION, CONTENT_TYPE, HeaderName, SERVER};
 use http::request::Parts;
 use http::{HeaderValue, Method, Request, Response};
-use http_body_util::{Either, Full};
+use http_body_util::Full;
 use iam::{
-    ClientConnection, ExternalLogin, Iam, IncomingBody, REQUEST_ID, RequestInfo, new_request_id,
-    request_span,
+    ClientConnection, ExternalLogin, Iam, IncomingBody, REQUEST_ID, RequestInfo, map_propose_error,
+    new_request_id, read_body, request_span,
 };
 use s3_types::{Domains, ErrorCode, GrantType, NewSession, Query, S3Error, assume_role_result};
 use sha2::{Digest, Sha256};
 use tracing::Instrument;
 use types::Timestamp;
 
-use self::request::{AuthMethod, StsRequest};
-use crate::providers::oidc::OidcUser;
-use crate::providers::{IdentityProviders, certificate, oidc};
-use crate::request::read_body;
-use crate::response::{AdminResponse, map_propose_error};
+use crate::providers::oidc::{self, OidcUser};
+use crate::providers::{IdentityProviders, certificate};
+use crate::request::{AuthMethod, StsRequest};
 
 const FORM_CONTENT_TYPE: &[u8] = b"application/x-www-form-urlencoded";
 /// Maximum size of a request form including its policy, in bytes.
@@ -102,7 +96,7 @@ impl StsHandler {
         &self,
         request: Request<IncomingBody>,
         caller: ClientConnection,
-    ) -> AdminResponse {
+    ) -> Response<Full<Bytes>> {
         let (parts, incoming) = request.into_parts();
         let id = new_request_id();
         let span = request_span(id);
@@ -113,7 +107,7 @@ impl StsHandler {
         let error_status = result.as_ref().err().map(|error| error.code.status());
         served.record_error(result.as_ref().err(), &parts);
         let document = result.unwrap_or_else(|error| error.to_sts_xml(&id));
-        let mut response = Response::new(Either::Left(Full::from(document)));
+        let mut response = Response::new(Full::from(document));
         response.extensions_mut().insert(served);
         let headers = response.headers_mut();
         headers.insert(CONTENT_TYPE, HeaderValue::from_static("text/xml"));

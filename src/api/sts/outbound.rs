@@ -11,7 +11,8 @@ use http::{Request, Response, Uri};
 use http_client::Client;
 use rustls::ClientConfig;
 
-pub(crate) const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// Time limit for a request to an external service.
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const RESPONSE_LEN_MAX: usize = 256 * 1024;
 
 /// Fetches `url` with an optional bearer token, on a new connection.

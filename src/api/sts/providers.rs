@@ -16,7 +16,7 @@ use self::oidc::OidcProvider;
 use self::plugin::IdentityPlugin;
 
 /// Prefix of the role ARNs of identity providers.
-pub(crate) const ROLE_ARN_PREFIX: &str = "arn:minio:iam:::role/";
+pub const ROLE_ARN_PREFIX: &str = "arn:minio:iam:::role/";
 
 /// The configured external identity providers.
 #[derive(Default)]

@@ -6,8 +6,10 @@ use auth::{Policy, SecretKey};
 use s3_types::{ErrorCode, GrantType, Query, S3Error};
 use settings::SESSION_DURATION_RANGE;
 
-use crate::iam::sessions::REVOKE_TYPE_LEN_MAX;
 use crate::providers::oidc::OidcCredentials;
+
+/// Maximum length of a `TokenRevokeType`, in bytes.
+pub const REVOKE_TYPE_LEN_MAX: usize = 128;
 
 const POLICY_MAX: usize = 2048;
 const VERSION: &str = "2011-06-15";

@@ -17,12 +17,12 @@
 //! ```
 //! use std::time::Duration;
 //!
-//! use proto::admin::{LockedKeysRequest, LockedKeysResponse};
+//! use proto::admin::{KeyConfigRequest, KeyConfigResponse};
 //! use rpc::{CallError, Peers};
 //! use types::NodeId;
 //!
-//! async fn locked_keys(peers: &Peers, node: NodeId) -> Result<LockedKeysResponse, CallError> {
-//!     peers.call_admin(node, LockedKeysRequest {}, Duration::from_secs(2)).await
+//! async fn key_config(peers: &Peers, node: NodeId) -> Result<KeyConfigResponse, CallError> {
+//!     peers.call_admin(node, KeyConfigRequest {}, Duration::from_secs(2)).await
 //! }
 //! ```
 

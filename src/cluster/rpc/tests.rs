@@ -548,7 +548,7 @@ async fn unknown_outcome_is_never_relayed_as_rejection() {
             peers.forward(NODE_2, call, TIMEOUT).await.unwrap_err(),
             received
         );
-        let unary = peers.call_admin(NODE_2, admin::LockedKeysRequest {}, TIMEOUT);
+        let unary = peers.call_admin(NODE_2, admin::KeyConfigRequest {}, TIMEOUT);
         assert_eq!(unary.await.unwrap_err(), received);
     }
 }

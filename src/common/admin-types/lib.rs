@@ -1,4 +1,5 @@
-//! The JSON documents of the MinIO-compatible admin API, shared by the server and the client.
+//! The operations ([`routes`]) and JSON documents of the MinIO-compatible admin API, shared by the
+//! server and the client.
 //!
 //! Routes are relative to `/minio/admin/v3/`. Times are RFC 3339 strings. After a change, run
 //! `scripts/openapi`: the OpenAPI document and the console's types are generated from this crate.
@@ -55,6 +56,7 @@ mod openapi;
 pub mod parity;
 pub mod pools;
 pub mod replication;
+pub mod routes;
 pub mod secret;
 pub mod service;
 pub mod speed_test;

@@ -1,7 +1,6 @@
 //! Generates `docs/reference/openapi.json` from the route table. `scripts/openapi` runs this test.
 
 mod body;
-mod routes;
 
 use std::path::Path;
 
@@ -11,9 +10,11 @@ use schemars::{Schema, SchemaGenerator};
 use serde_json::{Map, Value, json};
 
 use self::body::Body;
-use self::routes::{ROUTES, Route};
 use crate::error::ErrorResponse;
 use crate::replication::{ReplicationMetrics, ResyncInfo};
+use crate::routes::body::Json;
+use crate::routes::parameters::{self, Descriptor};
+use crate::routes::{OPERATIONS, Permission, Request, Route, action_names};
 
 const DOCUMENT: &str = "docs/reference/openapi.json";
 const SCHEMAS: &str = "/components/schemas/";
@@ -26,6 +27,36 @@ strings. Later releases may add fields and enum values.
 - `x-encrypted` marks a body that is encrypted with the caller's secret key. Its media type and \
 schema describe the plaintext. The format is that of `minio.crypto` in minio-py.
 - `x-stream` marks a response with one JSON document per line. Its schema describes one line.";
+
+/// A row of the table, with what only the document needs.
+pub(crate) struct Operation {
+    route: &'static Route,
+    tag: &'static str,
+    /// The row's doc comment. Its first sentence is the summary.
+    text: &'static str,
+    request: fn(&mut SchemaGenerator) -> Value,
+    requires_body: bool,
+    response: fn(&mut SchemaGenerator) -> Value,
+    status: &'static str,
+}
+
+impl Operation {
+    pub(crate) const fn of<R: Request>(tag: &'static str, text: &'static str) -> Self
+    where
+        R::Body: Body,
+        R::Response: Body,
+    {
+        Self {
+            route: R::ROUTE,
+            tag,
+            text,
+            request: <R::Body as Body>::describe,
+            requires_body: <R::Body as Body>::IS_REQUIRED,
+            response: <R::Response as Body>::describe,
+            status: <R::Response as Body>::STATUS,
+        }
+    }
+}
 
 fn new_generator(contract: Contract) -> SchemaGenerator {
     let mut settings = SchemaSettings::draft2020_12();
@@ -46,18 +77,22 @@ fn remove_rust_details(schema: &mut Schema) {
     }
 }
 
-/// Describes one word of [`Route::parameters`].
-fn describe_parameter(word: &str, path: &str) -> Value {
-    let (label, kind) = word.split_once('=').unwrap_or((word, "string"));
-    let name = label.trim_end_matches('!');
-    let schema = match kind {
-        "string" | "integer" | "boolean" => json!({ "type": kind }),
-        "list" => json!({ "type": "array", "items": { "type": "string" } }),
-        _ => json!({ "type": "string", "enum": Vec::from_iter(kind.split('|')) }),
+/// Describes each documented name of a parameter.
+fn describe_parameter(parameter: &Descriptor, path: &str) -> Vec<Value> {
+    let schema = match parameter.schema {
+        parameters::Schema::String => json!({ "type": "string" }),
+        parameters::Schema::Integer => json!({ "type": "integer" }),
+        parameters::Schema::Boolean => json!({ "type": "boolean" }),
+        parameters::Schema::List => json!({ "type": "array", "items": { "type": "string" } }),
+        parameters::Schema::Choice(words) => json!({ "type": "string", "enum": words }),
+        parameters::Schema::Hidden => return Vec::new(),
     };
-    let is_in_path = path.contains(&format!("{{{name}}}"));
-    let location = if is_in_path { "path" } else { "query" };
-    json!({ "name": name, "in": location, "required": name != label, "schema": schema })
+    let describe = |name: &str| {
+        let is_in_path = path.contains(&format!("{{{name}}}"));
+        let location = if is_in_path { "path" } else { "query" };
+        json!({ "name": name, "in": location, "required": parameter.is_required, "schema": schema })
+    };
+    parameter.name.split_whitespace().map(describe).collect()
 }
 
 fn capitalize(word: &str) -> String {
@@ -66,29 +101,31 @@ fn capitalize(word: &str) -> String {
 }
 
 /// Describes a route, except for its bodies.
-fn describe_operation(route: &Route) -> Value {
+fn describe_operation(row: &Operation) -> Value {
+    let route = row.route;
     let words = route.path.split(|c: char| !c.is_alphanumeric());
-    let actions = route.actions.split_whitespace().map(|action| {
-        let service = if action.contains(':') { "" } else { "admin:" };
-        format!("{service}{action}")
-    });
-    let text = route.text.trim();
+    let actions = match route.permission {
+        // No policy can grant these.
+        Permission::Root | Permission::Primary => "",
+        _ => route.actions,
+    };
+    let actions = action_names(actions).chain(action_names(route.further_actions));
+    let text = row.text.trim();
     let (summary, description) = text.split_once(". ").unwrap_or((text, ""));
     let mut operation = json!({
         "operationId": route.method.to_lowercase() + &String::from_iter(words.map(capitalize)),
         "summary": summary.trim_end_matches('.'),
-        "tags": [route.tag],
+        "tags": [row.tag],
         "x-actions": Vec::from_iter(actions),
         "responses": { "default": { "$ref": "#/components/responses/Error" } },
     });
     if !description.is_empty() {
         operation["description"] = description.into();
     }
-    if !route.parameters.is_empty() {
-        let words = route.parameters.split_whitespace();
-        operation["parameters"] = words
-            .map(|word| describe_parameter(word, route.path))
-            .collect();
+    let parameters = route.parameters.iter();
+    let parameters = Vec::from_iter(parameters.flat_map(|it| describe_parameter(it, route.path)));
+    if !parameters.is_empty() {
+        operation["parameters"] = parameters.into();
     }
     operation
 }
@@ -130,29 +167,24 @@ fn use_request_names(value: &Value, responses: &Map<String, Value>) -> Value {
 
 fn build_document() -> Value {
     let mut generator = new_generator(Contract::Serialize);
-    let mut operations = Vec::from_iter(ROUTES.iter().map(describe_operation));
-    for (route, operation) in ROUTES.iter().zip(&mut operations) {
-        operation["responses"][route.status] = (route.response)(&mut generator);
+    let mut operations = Vec::from_iter(OPERATIONS.iter().map(describe_operation));
+    for (row, operation) in OPERATIONS.iter().zip(&mut operations) {
+        operation["responses"][row.status] = (row.response)(&mut generator);
     }
-    let error = ErrorResponse::describe(&mut generator);
+    let error = <Json<ErrorResponse>>::describe(&mut generator);
     // The responses of two S3 extensions, which the console reads.
     generator.subschema_for::<(ReplicationMetrics, ResyncInfo)>();
     let responses = generator.take_definitions(true);
 
     let mut generator = new_generator(Contract::Deserialize);
     let mut paths = json!({});
-    for (route, mut operation) in ROUTES.iter().zip(operations) {
-        let request = (route.request)(&mut generator);
+    for (row, mut operation) in OPERATIONS.iter().zip(operations) {
+        let request = (row.request)(&mut generator);
         if request.get("content").is_some() {
             operation["requestBody"] = use_request_names(&request, &responses);
-            operation["requestBody"]["required"] = route.requires_body.into();
+            operation["requestBody"]["required"] = row.requires_body.into();
         }
-        let prefix = if route.path.starts_with("kms/v1/") {
-            "/minio/"
-        } else {
-            "/minio/admin/v3/"
-        };
-        paths[format!("{prefix}{}", route.path)][route.method.to_lowercase()] = operation;
+        paths[row.route.full_path()][row.route.method.to_lowercase()] = operation;
     }
 
     let mut schemas = responses.clone();

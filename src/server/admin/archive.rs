@@ -11,10 +11,10 @@ use zip::{ZipArchive, ZipWriter};
 const UNPACKED_LEN_MAX: u64 = 64 << 20;
 
 /// File contents by name.
-pub type Files = BTreeMap<String, Vec<u8>>;
+pub(crate) type Files = BTreeMap<String, Vec<u8>>;
 
 /// Builds a zip archive. Names may contain object keys, so path traversal in them is escaped.
-pub fn pack(files: Files) -> Result<Vec<u8>, S3Error> {
+pub(crate) fn pack(files: Files) -> Result<Vec<u8>, S3Error> {
     let build = || {
         let mut archive = ZipWriter::new(Cursor::new(Vec::new()));
         for (name, file) in files {

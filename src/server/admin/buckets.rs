@@ -1,24 +1,30 @@
 //! The quota of a bucket, and the export and import of bucket settings in MinIO's archive format,
 //! which has one folder per bucket.
 
-pub(crate) mod bulk_jobs;
-pub(crate) mod remote_targets;
+mod bulk_jobs;
+mod lifecycle_preview;
+mod tenants;
 
 use std::collections::BTreeMap;
 
-use admin_types::buckets::{BucketImportReport, BucketImportResult, SettingImportResult};
+use admin_types::buckets::{
+    BucketImportReport, BucketImportResult, BucketQuota, QuotaUsage, SettingImportResult,
+};
+use admin_types::routes;
 use auth::Action;
 use bucket_settings::{Destination, Setting, SettingKind, Update, block_public_access};
-use cluster_state::Bucket;
-use iam::{BucketEditor, SettingRoute, bucket_document, bucket_documents, map_kms_error};
+use cluster_state::{Bucket, Subject};
+use iam::{
+    BucketEditor, SettingRoute, bucket_document, bucket_documents, map_kms_error, map_propose_error,
+};
 use s3_types::{Element, Encryption, ErrorCode, S3Error, Versioning};
 use types::{BucketId, BucketName};
 
 use crate::archive::{Files, pack, unpack};
 use crate::context::AdminContext;
-use crate::response::{
-    AdminResponse, empty_response, json_response, map_propose_error, zip_response,
-};
+use crate::handler::Handler;
+use crate::handler::access::{Access, Caller};
+use crate::response::{AdminResponse, zip_response};
 use crate::unsupported;
 
 /// The file in which MinIO exports the remote targets.
@@ -26,14 +32,50 @@ const REMOTE_TARGETS: &str = "bucket-targets.json";
 /// An empty file which marks a bucket that only `limits block_public_access` keeps private.
 const DEPLOYMENT_BLOCK: &str = "block-public-access";
 
-pub(crate) async fn set_quota(name: String, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-    let quota = Setting::Quota(bucket_settings::parse_quota(&ctx.body)?);
-    let bucket = ctx.state.buckets.get(&name);
-    let (bucket, name) = bucket
-        .zip(BucketName::parse(&name).ok())
-        .ok_or(ErrorCode::NoSuchBucket)?;
-    store(&name, bucket, quota, SettingRoute::Direct, ctx).await?;
-    Ok(empty_response())
+impl Handler for routes::GetQuota {
+    fn refine(&self, _: &Caller<'_>, access: &mut Access) {
+        access.set_bucket(&self.bucket);
+    }
+
+    /// The usage is optional, because its cost grows with the number of buckets.
+    async fn handle(self, ctx: &AdminContext) -> Result<BucketQuota, S3Error> {
+        ctx.report_revision(Subject::Bucket(&self.bucket));
+        let bucket = ctx
+            .state
+            .buckets
+            .get(&self.bucket)
+            .ok_or(ErrorCode::NoSuchBucket)?;
+        let mut quota = BucketQuota::new(bucket.quota);
+        quota.objects = Some(bucket.object_quota.unwrap_or(0));
+        if self.with_usage
+            && let Some(snapshot) = ctx.admin.usage().await
+        {
+            quota.used = snapshot
+                .buckets()
+                .get(&bucket.id())
+                .map(|usage| QuotaUsage {
+                    size: usage.charged.bytes,
+                    objects: usage.charged.objects,
+                });
+        }
+        Ok(quota)
+    }
+}
+
+impl Handler for routes::SetQuota {
+    fn refine(&self, _: &Caller<'_>, access: &mut Access) {
+        access.set_bucket(&self.bucket);
+    }
+
+    async fn handle(self, ctx: &AdminContext) -> Result<(), S3Error> {
+        let name = self.bucket;
+        let quota = Setting::Quota(bucket_settings::parse_quota(&ctx.body)?);
+        let bucket = ctx.state.buckets.get(&name);
+        let (bucket, name) = bucket
+            .zip(BucketName::parse(&name).ok())
+            .ok_or(ErrorCode::NoSuchBucket)?;
+        store(&name, bucket, quota, SettingRoute::Direct, ctx).await
+    }
 }
 
 async fn store(
@@ -52,7 +94,8 @@ async fn store(
         keyring: &ctx.keyring,
         check_rules: &|rules| {
             let current = bucket.notification_rules();
-            ctx.notifier.check_rules(name.as_str(), rules, current)
+            let notifier = &ctx.admin.node.sources.notifier;
+            notifier.check_rules(name.as_str(), rules, current)
         },
     };
     for command in editor.prepare(setting).await? {
@@ -61,68 +104,80 @@ async fn store(
     Ok(())
 }
 
-/// Exports the configuration of one bucket, or of all.
-pub(crate) fn export(only: Option<&str>, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-    let buckets = &ctx.state.buckets;
-    if only.is_some_and(|name| !buckets.contains_key(name)) {
-        return Err(ErrorCode::NoSuchBucket.into());
+impl Handler for routes::ExportBuckets {
+    fn refine(&self, _: &Caller<'_>, access: &mut Access) {
+        access.set_bucket(self.bucket.as_deref().unwrap_or_default());
     }
-    let selected = buckets
-        .iter()
-        .filter(|(name, _)| only.is_none_or(|only| only == *name));
-    let is_blocked = ctx.requester.guardrails().blocks_public_access;
-    let mut files = Files::new();
-    for (name, bucket) in selected {
-        let documents = bucket_documents(bucket);
-        let needs_block = |name| block_public_access(&name, &mut documents.clone());
-        if is_blocked && BucketName::parse(name).is_ok_and(needs_block) {
-            files.insert(format!("{name}/{DEPLOYMENT_BLOCK}"), Vec::new());
+
+    async fn handle(self, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+        let only = self.bucket.as_deref();
+        let buckets = &ctx.state.buckets;
+        if only.is_some_and(|name| !buckets.contains_key(name)) {
+            return Err(ErrorCode::NoSuchBucket.into());
         }
-        for (kind, document) in documents {
-            files.insert(format!("{name}/{}", kind.row().file), document.into_bytes());
+        let selected = buckets
+            .iter()
+            .filter(|(name, _)| only.is_none_or(|only| only == *name));
+        let is_blocked = ctx.requester.guardrails().blocks_public_access;
+        let mut files = Files::new();
+        for (name, bucket) in selected {
+            let documents = bucket_documents(bucket);
+            let needs_block = |name| block_public_access(&name, &mut documents.clone());
+            if is_blocked && BucketName::parse(name).is_ok_and(needs_block) {
+                files.insert(format!("{name}/{DEPLOYMENT_BLOCK}"), Vec::new());
+            }
+            for (kind, document) in documents {
+                files.insert(format!("{name}/{}", kind.row().file), document.into_bytes());
+            }
         }
+        Ok(zip_response(pack(files)?))
     }
-    Ok(zip_response(pack(files)?))
 }
 
-/// Imports bucket configuration, creates missing buckets, and reports the result of each setting.
-pub(crate) async fn import(
-    only: Option<&str>,
-    ctx: &AdminContext,
-) -> Result<AdminResponse, S3Error> {
-    let mut folders = BTreeMap::<String, Files>::new();
-    for (path, file) in unpack(&ctx.body)? {
-        if let Some((name, setting)) = path.split_once('/')
-            && only.is_none_or(|only| only == name)
+impl Handler for routes::ImportBuckets {
+    fn refine(&self, _: &Caller<'_>, access: &mut Access) {
+        access.set_bucket(self.bucket.as_deref().unwrap_or_default());
+    }
+
+    /// Imports bucket configuration, creates missing buckets, and reports the result of each
+    /// setting.
+    async fn handle(self, ctx: &AdminContext) -> Result<BucketImportReport, S3Error> {
+        let only = self.bucket.as_deref();
+        let mut folders = BTreeMap::<String, Files>::new();
+        for (path, file) in unpack(&ctx.body)? {
+            if let Some((name, setting)) = path.split_once('/')
+                && only.is_none_or(|only| only == name)
+            {
+                let folder = folders.entry(name.to_owned()).or_default();
+                folder
+                    .extend((!is_placeholder(setting, &file)).then(|| (setting.to_owned(), file)));
+            }
+        }
+        let mut buckets = BTreeMap::new();
+        for (name, files) in folders {
+            let mut result = BucketImportResult::default();
+            if let Err(error) = import_bucket(&name, files, &mut result.settings, ctx).await {
+                result.error = error.message.to_string();
+            }
+            buckets.insert(name, result);
+        }
+        let needs_sync = |key: &str| {
+            let mut kinds = SettingKind::ALL.iter();
+            kinds.any(|kind| kind.is_applied_by_leaseholders() && kind.row().report_key == key)
+        };
+        let settings = buckets.values_mut().flat_map(|bucket| &mut bucket.settings);
+        let unsynced =
+            Vec::from_iter(settings.filter(|(key, result)| result.is_set && needs_sync(key)));
+        if !unsynced.is_empty()
+            && let Err(reason) = ctx.admin.sync_leaseholders().await
         {
-            let folder = folders.entry(name.to_owned()).or_default();
-            folder.extend((!is_placeholder(setting, &file)).then(|| (setting.to_owned(), file)));
+            for (_, result) in unsynced {
+                result.error.clone_from(&reason);
+            }
         }
+        buckets.values_mut().for_each(summarize_errors);
+        Ok(BucketImportReport { buckets })
     }
-    let mut buckets = BTreeMap::new();
-    for (name, files) in folders {
-        let mut result = BucketImportResult::default();
-        if let Err(error) = import_bucket(&name, files, &mut result.settings, ctx).await {
-            result.error = error.message.to_string();
-        }
-        buckets.insert(name, result);
-    }
-    let needs_sync = |key: &str| {
-        let mut kinds = SettingKind::ALL.iter();
-        kinds.any(|kind| kind.is_applied_by_leaseholders() && kind.row().report_key == key)
-    };
-    let settings = buckets.values_mut().flat_map(|bucket| &mut bucket.settings);
-    let unsynced =
-        Vec::from_iter(settings.filter(|(key, result)| result.is_set && needs_sync(key)));
-    if !unsynced.is_empty()
-        && let Err(reason) = ctx.deployment.sync_leaseholders().await
-    {
-        for (_, result) in unsynced {
-            result.error.clone_from(&reason);
-        }
-    }
-    buckets.values_mut().for_each(summarize_errors);
-    json_response(&BucketImportReport { buckets })
 }
 
 /// Stores the settings of an import in the bucket with this ID.

@@ -2,175 +2,142 @@
 //!
 //! An environment variable overrides the stored setting on the node where it is set.
 
-pub(crate) mod idp;
+mod idp;
+mod providers;
 
 use std::collections::BTreeSet;
 
 use admin_types::config::{ConfigHelp, ConfigHistoryEntry, KeyHelp};
+use admin_types::routes;
 use auth::{Action, Identity, Resource};
-use cluster_state::{Command, FormatLevel, Revision, SettingsChange};
-use http::{HeaderValue, Method};
+use cluster_state::{Command, FormatLevel, Revision, SettingsChange, Subject};
 use http_client::is_link_local_endpoint;
-use s3_types::{ErrorCode, Query, S3Error};
+use s3_types::{ErrorCode, S3Error};
 use settings::table::{api, target};
 use settings::{Group, Key, Section, Settings, format_line, subsystems};
 use types::format_size;
 
 use crate::context::AdminContext;
-use crate::response::{AdminResponse, empty_response, format_time, json_response, with_warning};
+use crate::handler::Handler;
+use crate::layout::parity::describe_loss;
+use crate::response::{AdminResponse, confidential_response, format_time, json_response};
 
 /// Response header that indicates that no restart is needed.
 const APPLIED_HEADER: &str = "x-minio-config-applied";
 /// Number of revisions listed if the request has no `count`.
 const DEFAULT_HISTORY_COUNT: usize = 10;
 
-/// An operation on the settings. `force` confirms a change that lowers the fault tolerance.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum ConfigOp {
-    /// Returns all targets of a subsystem, or one `subsystem:target`.
-    Get(String),
-    Set {
-        force: bool,
-    },
-    /// Checks the body of a `Set`, without storing it or contacting external services.
-    Validate,
-    Reset {
-        force: bool,
-    },
-    /// Describes settings: the subsystem and key (empty for all), and whether to show environment
-    /// variable names.
-    Help(String, String, bool),
-    /// Lists at most this many of the latest revisions.
-    History(usize),
-    /// Deletes one revision from the history, or all.
-    ClearHistory(Option<u64>),
-    Restore {
-        id: u64,
-        force: bool,
-    },
-    Export,
-    Import {
-        force: bool,
-    },
+impl Handler for routes::GetSettings {
+    async fn handle(self, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+        // An empty key lists the subsystems.
+        if self.key.is_empty() {
+            return json_response(&list_subsystems());
+        }
+        ctx.report_revision(Subject::Settings);
+        Ok(confidential_response(get(&self.key, ctx)?.into_bytes()))
+    }
 }
 
-impl ConfigOp {
-    /// Routes a request. Returns `None` for other routes.
-    pub(crate) fn parse(
-        method: &Method,
-        path: &str,
-        query: &Query,
-    ) -> Result<Option<Self>, S3Error> {
-        let value = |name: &str| query.value(name).unwrap_or_default().to_owned();
-        let revision = || {
-            let id = value("restoreId").parse::<u64>();
-            id.map_err(|_| no_such_revision())
-        };
-        let force = query.value("force") == Some("true");
-        Ok(Some(match (method.as_str(), path) {
-            // An empty key lists the subsystems.
-            ("GET", "get-config-kv") if value("key").is_empty() => {
-                Self::Help(String::new(), String::new(), false)
-            }
-            ("GET", "get-config-kv") => Self::Get(value("key")),
-            ("PUT", "set-config-kv") => Self::Set { force },
-            ("POST", "validate-config-kv") => Self::Validate,
-            ("DELETE", "del-config-kv") => Self::Reset { force },
-            ("GET", "help-config-kv") => {
-                Self::Help(value("subSys"), value("key"), query.value("env").is_some())
-            }
-            ("GET", "list-config-history-kv") => {
-                // A negative count means all.
-                let count = match value("count").as_str() {
-                    "" => DEFAULT_HISTORY_COUNT,
-                    count => count.parse::<i64>().map_or(DEFAULT_HISTORY_COUNT, |count| {
-                        usize::try_from(count).unwrap_or(usize::MAX)
-                    }),
-                };
-                Self::History(count)
-            }
-            ("DELETE", "clear-config-history-kv") if value("restoreId") == "all" => {
-                Self::ClearHistory(None)
-            }
-            ("DELETE", "clear-config-history-kv") => Self::ClearHistory(Some(revision()?)),
-            ("PUT", "restore-config-history-kv") => Self::Restore {
-                id: revision()?,
-                force,
-            },
-            ("GET", "config") => Self::Export,
-            ("PUT", "config") => Self::Import { force },
-            _ => return Ok(None),
-        }))
+impl Handler for routes::SetSettings {
+    async fn handle(self, ctx: &AdminContext) -> Result<(), S3Error> {
+        let text = Self::read_body(ctx).await?;
+        let warning = Settings::parse(&text).map_err(config_error)?.warning();
+        let set = |settings: &mut Settings| settings.set_all(&text).map_err(config_error);
+        commit_settings(ctx, self.force, set).await?;
+        ctx.warn(warning.as_deref());
+        Ok(())
+    }
+}
+
+impl Handler for routes::ValidateSettings {
+    async fn handle(self, ctx: &AdminContext) -> Result<(), S3Error> {
+        let text = Self::read_body(ctx).await?;
+        let old = stored_settings(ctx);
+        let mut settings = old.clone();
+        settings.set_all(&text).map_err(config_error)?;
+        validate(&mut settings, &old, ctx)?;
+        check_tolerance(&settings, ctx)
+    }
+}
+
+impl Handler for routes::ResetSettings {
+    async fn handle(self, ctx: &AdminContext) -> Result<(), S3Error> {
+        let text = Self::read_body(ctx).await?;
+        let name = text.split_whitespace().next().unwrap_or_default();
+        let section = Section::parse(name).map_err(config_error)?;
+        if !sections(section.subsystem, &stored_settings(ctx), ctx).contains(&section) {
+            let message = format!("sub-system {name} already deleted or does not exist");
+            return Err(S3Error::new(ErrorCode::XMinioConfigNotFoundError, message));
+        }
+        commit_settings(ctx, self.force, |settings| {
+            settings.reset(&text).map_err(config_error)
+        })
+        .await
+    }
+}
+
+impl Handler for routes::ClearSettingsHistory {
+    fn validate(&self) -> Result<(), S3Error> {
+        parse_cleared(&self.id).map(drop)
     }
 
-    pub(crate) async fn handle(self, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-        match self {
-            Self::Get(name) => ctx.encrypted_text_response(get(&name, ctx)?).await,
-            Self::Set { force } => {
-                let text = ctx.decrypt_text_body().await?;
-                let warning = Settings::parse(&text).map_err(config_error)?.warning();
-                let set = |settings: &mut Settings| settings.set_all(&text).map_err(config_error);
-                Ok(with_warning(
-                    commit_settings(ctx, force, set).await?,
-                    warning.as_deref(),
-                ))
-            }
-            Self::Validate => {
-                let text = ctx.decrypt_text_body().await?;
-                let old = stored_settings(ctx);
-                let mut settings = old.clone();
-                settings.set_all(&text).map_err(config_error)?;
-                validate(&mut settings, &old, ctx)?;
-                check_tolerance(&settings, ctx)?;
-                Ok(empty_response())
-            }
-            Self::Reset { force } => {
-                let text = ctx.decrypt_text_body().await?;
-                let name = text.split_whitespace().next().unwrap_or_default();
-                let section = Section::parse(name).map_err(config_error)?;
-                if !sections(section.subsystem, &stored_settings(ctx), ctx).contains(&section) {
-                    let message = format!("sub-system {name} already deleted or does not exist");
-                    return Err(S3Error::new(ErrorCode::XMinioConfigNotFoundError, message));
-                }
-                commit_settings(ctx, force, |settings| {
-                    settings.reset(&text).map_err(config_error)
-                })
-                .await
-            }
-            Self::Help(subsystem, key, variables) => help(&subsystem, &key, variables, ctx),
-            Self::History(count) => history(count, ctx).await,
-            Self::ClearHistory(revision) => {
-                propose(SettingsChange::ClearHistory(revision), ctx).await?;
-                Ok(empty_response())
-            }
-            Self::Restore { id, force } => {
-                let mut history = ctx.state.settings.history.iter();
-                let entry = history.find(|revision| revision.id == id);
-                let entry = entry.ok_or_else(no_such_revision)?;
-                replace(
-                    ctx,
-                    force,
-                    Settings::parse(&entry.text).map_err(config_error)?,
-                )
-                .await
-            }
-            Self::Export => {
-                let settings = stored_settings(ctx);
-                let all = subsystems();
-                let all = all.flat_map(|subsystem_def| sections(subsystem_def, &settings, ctx));
-                let all: BTreeSet<Section> = all.chain(settings.all_sections().cloned()).collect();
-                // Secrets are included, so that the export can be imported again.
-                let lines = all
-                    .iter()
-                    .map(|section| format_section(section, &settings, ctx, true));
-                ctx.encrypted_text_response(lines.collect()).await
-            }
-            Self::Import { force } => {
-                let text = ctx.decrypt_text_body().await?;
-                replace(ctx, force, Settings::import(&text).map_err(config_error)?).await
-            }
-        }
+    async fn handle(self, ctx: &AdminContext) -> Result<(), S3Error> {
+        propose(SettingsChange::ClearHistory(parse_cleared(&self.id)?), ctx).await
     }
+}
+
+impl Handler for routes::RestoreSettings {
+    fn validate(&self) -> Result<(), S3Error> {
+        parse_revision(&self.id).map(drop)
+    }
+
+    async fn handle(self, ctx: &AdminContext) -> Result<(), S3Error> {
+        let id = parse_revision(&self.id)?;
+        let mut history = ctx.state.settings.history.iter();
+        let entry = history.find(|revision| revision.id == id);
+        let entry = entry.ok_or_else(no_such_revision)?;
+        replace(
+            ctx,
+            self.force,
+            Settings::parse(&entry.text).map_err(config_error)?,
+        )
+        .await
+    }
+}
+
+impl Handler for routes::ExportSettings {
+    async fn handle(self, ctx: &AdminContext) -> Result<String, S3Error> {
+        let settings = stored_settings(ctx);
+        let all = subsystems();
+        let all = all.flat_map(|subsystem_def| sections(subsystem_def, &settings, ctx));
+        let all: BTreeSet<Section> = all.chain(settings.all_sections().cloned()).collect();
+        // Secrets are included, so that the export can be imported again.
+        let lines = all
+            .iter()
+            .map(|section| format_section(section, &settings, ctx, true));
+        Ok(lines.collect())
+    }
+}
+
+impl Handler for routes::ImportSettings {
+    async fn handle(self, ctx: &AdminContext) -> Result<(), S3Error> {
+        let text = Self::read_body(ctx).await?;
+        replace(
+            ctx,
+            self.force,
+            Settings::import(&text).map_err(config_error)?,
+        )
+        .await
+    }
+}
+
+fn parse_revision(id: &str) -> Result<u64, S3Error> {
+    id.parse().map_err(|_| no_such_revision())
+}
+
+/// Returns the revision to delete, or `None` for all.
+fn parse_cleared(id: &str) -> Result<Option<u64>, S3Error> {
+    (id != "all").then(|| parse_revision(id)).transpose()
 }
 
 /// Formats `SUBSYSTEM` with all its targets, `SUBSYSTEM:TARGET`, or the default one, `SUBSYSTEM:`.
@@ -216,7 +183,7 @@ pub(crate) fn sections(
 ) -> BTreeSet<Section> {
     let default = Section::default_for(subsystem);
     let endpoint = subsystem.endpoint().into_iter();
-    let targets = endpoint.flat_map(|key| ctx.deployment.env_targets(&default.env_name(key)));
+    let targets = endpoint.flat_map(|key| ctx.admin.config.env_targets(&default.env_name(key)));
     let from_env = targets.filter_map(|target| {
         let target = target.strip_prefix('_')?;
         Section::parse(&format!("{}:{target}", subsystem.name)).ok()
@@ -237,8 +204,12 @@ fn format_section(
     let values = settings.section(section);
     let keys = section.subsystem.runtime_keys();
     let variables = keys.clone().filter_map(|key| {
-        let (name, value) = ctx.deployment.env_override(&section.env_name(key))?;
-        Some(format!("# {name}={}\n", key.redact(&value)))
+        let variable = ctx.admin.config.env_override(&section.env_name(key))?;
+        Some(format!(
+            "# {}={}\n",
+            variable.name,
+            key.redact(&variable.value)
+        ))
     });
     let value = |key: &'static Key| {
         let value = values.and_then(|values| values.get(key));
@@ -261,28 +232,25 @@ fn format_section(
     text + &format_line(section, values) + "\n"
 }
 
-async fn replace(ctx: &AdminContext, force: bool, new: Settings) -> Result<AdminResponse, S3Error> {
+async fn replace(ctx: &AdminContext, force: bool, new: Settings) -> Result<(), S3Error> {
     let warning = new.warning();
     let updated = commit_settings(ctx, force, |settings| {
         *settings = new;
         Ok(())
     });
-    Ok(with_warning(updated.await?, warning.as_deref()))
+    updated.await?;
+    ctx.warn(warning.as_deref());
+    Ok(())
 }
 
 /// Validates and commits a settings change. It is in effect on all nodes when this returns.
-pub(crate) async fn update_settings(
-    ctx: &AdminContext,
-    change: impl FnOnce(&mut Settings) -> Result<(), S3Error>,
-) -> Result<AdminResponse, S3Error> {
-    commit_settings(ctx, false, change).await
-}
-
+///
+/// `force` confirms a change that lowers the fault tolerance.
 async fn commit_settings(
     ctx: &AdminContext,
     force: bool,
     change: impl FnOnce(&mut Settings) -> Result<(), S3Error>,
-) -> Result<AdminResponse, S3Error> {
+) -> Result<(), S3Error> {
     let old = stored_settings(ctx);
     let mut settings = old.clone();
     change(&mut settings)?;
@@ -293,7 +261,7 @@ async fn commit_settings(
     if disables_root(&settings) && !disables_root(&old) {
         check_other_administrator(ctx).await?;
     }
-    let probed = ctx.deployment.probe_providers(&old, &settings).await;
+    let probed = providers::probe_changed(&old, &settings, &ctx.admin).await;
     probed.map_err(config_error)?;
     let revision = Revision {
         id: ctx.state.settings.current.id,
@@ -301,10 +269,8 @@ async fn commit_settings(
         text: settings.to_string(),
     };
     propose(SettingsChange::Set(revision), ctx).await?;
-    let mut response = empty_response();
-    let applied = HeaderValue::from_static("true");
-    response.headers_mut().insert(APPLIED_HEADER, applied);
-    Ok(response)
+    ctx.set_header(APPLIED_HEADER, "true");
+    Ok(())
 }
 
 /// Restores the redacted secrets of new settings, and checks that nodes can apply them.
@@ -312,7 +278,10 @@ fn validate(settings: &mut Settings, old: &Settings, ctx: &AdminContext) -> Resu
     settings.restore_secrets(old).map_err(config_error)?;
     check_size(settings, ctx.state.format_level)?;
     check_new_endpoints(settings, old)?;
-    let checked = ctx.deployment.validate_settings(settings);
+    let checked = ctx
+        .admin
+        .node
+        .validate_settings(&ctx.admin.config, settings);
     checked.map_err(|reason| config_error(settings.replace_env_names(&reason)))
 }
 
@@ -335,7 +304,10 @@ fn check_size(settings: &Settings, level: FormatLevel) -> Result<(), S3Error> {
 
 /// Fails if new objects would survive fewer failures with validated settings.
 fn check_tolerance(settings: &Settings, ctx: &AdminContext) -> Result<(), S3Error> {
-    let Some(loss) = ctx.deployment.tolerance_loss(settings) else {
+    let node = &ctx.admin.node;
+    let config = ctx.admin.config.with_settings(settings).ok();
+    let parity = config.map(|config| node.effective_parity(config.parity, Some(settings)));
+    let Some(loss) = parity.and_then(|parity| describe_loss(node, parity)) else {
         return Ok(());
     };
     let message =
@@ -394,70 +366,76 @@ async fn propose(change: SettingsChange, ctx: &AdminContext) -> Result<(), S3Err
     ctx.propose(Command::Settings { change, now_ms }).await
 }
 
-async fn history(count: usize, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-    let history = &ctx.state.settings.history;
-    let entries = history.iter().skip(history.len().saturating_sub(count));
-    let entries = entries.map(|revision| ConfigHistoryEntry {
-        restore_id: revision.id.to_string(),
-        create_time: format_time(revision.since_ms),
-        data: Settings::from_stored(&revision.text).to_redacted_string(),
-    });
-    ctx.encrypted_json_response(&entries.collect::<Vec<_>>())
-        .await
+impl Handler for routes::ListSettingsHistory {
+    async fn handle(self, ctx: &AdminContext) -> Result<Vec<ConfigHistoryEntry>, S3Error> {
+        ctx.report_revision(Subject::Settings);
+        let count = self.count.map_or(DEFAULT_HISTORY_COUNT, |count| {
+            usize::try_from(count).unwrap_or(usize::MAX)
+        });
+        let history = &ctx.state.settings.history;
+        let entries = history.iter().skip(history.len().saturating_sub(count));
+        let entries = entries.map(|revision| ConfigHistoryEntry {
+            restore_id: revision.id.to_string(),
+            create_time: format_time(revision.since_ms),
+            data: Settings::from_stored(&revision.text).to_redacted_string(),
+        });
+        Ok(entries.collect())
+    }
 }
 
-fn help(
-    subsystem: &str,
-    key: &str,
-    variables: bool,
-    ctx: &AdminContext,
-) -> Result<AdminResponse, S3Error> {
-    if subsystem.is_empty() {
-        let subsystem = |def: &'static Group| KeyHelp {
-            key: def.name.to_owned(),
-            kind: String::new(),
-            description: def.description.to_owned(),
-            optional: true,
-            multiple_targets: def.has_targets(),
-            ..KeyHelp::default()
+impl Handler for routes::GetSettingsHelp {
+    async fn handle(self, ctx: &AdminContext) -> Result<ConfigHelp, S3Error> {
+        if self.subsystem.is_empty() {
+            return Ok(list_subsystems());
+        }
+        let section = Section::parse(&self.subsystem).map_err(config_error)?;
+        let keys = match self.key.as_str() {
+            "" => section.subsystem.runtime_keys().collect(),
+            key => vec![section.key(key).map_err(config_error)?],
         };
-        return json_response(&ConfigHelp {
-            keys_help: subsystems().map(subsystem).collect(),
-            ..ConfigHelp::default()
-        });
+        let key_help = |key: &'static Key| KeyHelp {
+            key: if self.env {
+                format!("MINIO_{}", section.env_name(key))
+            } else {
+                key.name.to_owned()
+            },
+            kind: key.kind.to_owned(),
+            description: key.help(),
+            optional: !key.is_required(),
+            // `mc` rejects a response with fields that it does not know.
+            label: if ctx.is_console {
+                key.label()
+            } else {
+                String::new()
+            },
+            default_text: match (key.default, key.if_unset) {
+                _ if !ctx.is_console => String::new(),
+                ("", text) if text != "none" && !key.is_required() => text.replace('`', ""),
+                (value, _) => value.to_owned(),
+            },
+            compatibility_only: ctx.is_console && key.is_compatibility_only,
+            multiple_targets: section.subsystem.has_targets(),
+        };
+        Ok(ConfigHelp {
+            sub_sys: section.subsystem.name.to_owned(),
+            description: section.subsystem.description.to_owned(),
+            multiple_targets: section.subsystem.has_targets(),
+            keys_help: keys.into_iter().map(key_help).collect(),
+        })
     }
-    let section = Section::parse(subsystem).map_err(config_error)?;
-    let keys = match key {
-        "" => section.subsystem.runtime_keys().collect(),
-        key => vec![section.key(key).map_err(config_error)?],
+}
+
+fn list_subsystems() -> ConfigHelp {
+    let subsystem = |def: &'static Group| KeyHelp {
+        key: def.name.to_owned(),
+        kind: String::new(),
+        description: def.description.to_owned(),
+        optional: true,
+        multiple_targets: def.has_targets(),
+        ..KeyHelp::default()
     };
-    let key_help = |key: &'static Key| KeyHelp {
-        key: if variables {
-            format!("MINIO_{}", section.env_name(key))
-        } else {
-            key.name.to_owned()
-        },
-        kind: key.kind.to_owned(),
-        description: key.help(),
-        optional: !key.is_required(),
-        // `mc` rejects a response with fields that it does not know.
-        label: if ctx.is_console {
-            key.label()
-        } else {
-            String::new()
-        },
-        default_text: match (key.default, key.if_unset) {
-            _ if !ctx.is_console => String::new(),
-            ("", text) if text != "none" && !key.is_required() => text.replace('`', ""),
-            (value, _) => value.to_owned(),
-        },
-        compatibility_only: ctx.is_console && key.is_compatibility_only,
-        multiple_targets: section.subsystem.has_targets(),
-    };
-    json_response(&ConfigHelp {
-        sub_sys: section.subsystem.name.to_owned(),
-        description: section.subsystem.description.to_owned(),
-        multiple_targets: section.subsystem.has_targets(),
-        keys_help: keys.into_iter().map(key_help).collect(),
-    })
+    ConfigHelp {
+        keys_help: subsystems().map(subsystem).collect(),
+        ..ConfigHelp::default()
+    }
 }

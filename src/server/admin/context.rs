@@ -2,12 +2,12 @@
 
 mod changes;
 pub(crate) mod delegation;
-pub(crate) mod deployment;
 pub(crate) mod read_only;
 pub(crate) mod response_keys;
 
 use std::sync::{Arc, Weak};
 
+use admin_types::routes::parameters::invalid_argument;
 use admission::Connection;
 use auth::{
     AccessKey, Action, ConditionValues, Identity, Permit, Resource, SecretKey, decrypt_payload,
@@ -17,50 +17,48 @@ use bulk::BulkService;
 use bytes::Bytes;
 use cluster_state::{
     ClusterState, Command, IdentityChange, IndexKey, PolicyTarget, ProposeError, ServiceAccount,
-    State, Suspension,
+    State, Subject, Suspension,
 };
-use iam::{ClientConnection, Iam, RequestContext, RequestedChanges};
+use http::{HeaderMap, HeaderValue};
+use http_body_util::{Either, Full};
+use iam::{ClientConnection, RequestContext, RequestedChanges, map_propose_error};
 use kms::Keyring;
-use notify::Notifier;
 use parking_lot::Mutex;
 use replication::Replicator;
 use s3_types::{ErrorCode, S3Error};
-use serde::Serialize;
 use serde::de::DeserializeOwned;
+use sts::{LdapProvider, LdapUser};
 use tokio::task::spawn_blocking;
 use types::Timestamp;
 use zeroize::Zeroizing;
 
-use crate::context::deployment::Deployment;
+use crate::cluster::ClusterAdmin;
 use crate::context::response_keys::ResponseKeys;
-use crate::providers::ldap::{LdapProvider, LdapUser};
-use crate::request::{from_json, invalid_argument};
-use crate::response::{AdminResponse, map_propose_error, raw_json_response, to_json};
+use crate::request::from_json;
+use crate::response::{AdminResponse, Content, HttpResponse, http_response};
 
 /// An authorized admin request and the services that its handler needs.
-pub struct AdminContext {
+pub(crate) struct AdminContext {
     /// Proof of authorization.
     pub(crate) permit: Permit,
     /// The caller's identity and policies.
-    pub requester: Arc<RequestContext>,
+    pub(crate) requester: Arc<RequestContext>,
     /// The condition values that do not depend on the caller's identity, for simulated requests.
     pub(crate) base_conditions: ConditionValues,
     /// When the request arrived.
-    pub now: Timestamp,
+    pub(crate) now: Timestamp,
     /// Snapshot of the cluster state at the start of the request.
-    pub state: Arc<State>,
+    pub(crate) state: Arc<State>,
     pub(crate) cluster_state: Arc<ClusterState>,
-    pub(crate) iam: Arc<Iam>,
-    pub(crate) deployment: Arc<dyn Deployment>,
+    pub(crate) admin: Arc<ClusterAdmin>,
     pub(crate) keyring: Arc<Keyring>,
     pub(crate) replicator: Arc<Replicator>,
-    pub(crate) notifier: Arc<Notifier>,
     pub(crate) bulk: Arc<BulkService>,
     pub(crate) client: ClientConnection,
     /// The connection that resources are charged to.
-    pub connection: Arc<Connection>,
+    pub(crate) connection: Arc<Connection>,
     /// The LDAP identity provider, if any.
-    pub ldap: Option<Arc<LdapProvider>>,
+    pub(crate) ldap: Option<Arc<LdapProvider>>,
     /// The caller's secret key, which encrypts sensitive request and response bodies.
     pub(crate) secret: SecretKey,
     pub(crate) response_keys: Arc<ResponseKeys>,
@@ -71,9 +69,11 @@ pub struct AdminContext {
     /// See [`s3_types::has_strict_parser`].
     pub(crate) has_strict_parser: bool,
     /// The request body.
-    pub body: Bytes,
+    pub(crate) body: Bytes,
     /// The value of `x-sarsen-if-revision`, until a command has been committed with it.
     pub(crate) if_revision: Mutex<Option<String>>,
+    /// The headers that the handler has added to a successful response.
+    pub(crate) response_headers: Mutex<HeaderMap>,
     /// What the request has proposed, for the logs.
     pub(crate) changes: RequestedChanges,
     /// The admin request slot, which the handler holds until the response starts.
@@ -82,7 +82,7 @@ pub struct AdminContext {
 
 impl AdminContext {
     /// Returns the access key that signed the request.
-    pub fn access_key(&self) -> &str {
+    pub(crate) fn access_key(&self) -> &str {
         let key = self.requester.identity().access_key();
         key.map_or("", |key| key.as_str())
     }
@@ -156,7 +156,11 @@ impl AdminContext {
     /// # Errors
     ///
     /// Fails if it does, or if the LDAP server cannot be queried.
-    pub async fn check_ldap_entry(&self, target: &PolicyTarget, id: &str) -> Result<(), S3Error> {
+    pub(crate) async fn check_ldap_entry(
+        &self,
+        target: &PolicyTarget,
+        id: &str,
+    ) -> Result<(), S3Error> {
         let ldap = self.ldap()?;
         let identity = match target {
             PolicyTarget::User(name) => {
@@ -206,7 +210,7 @@ impl AdminContext {
     }
 
     /// Authorizes an additional action, for requests whose body determines the action.
-    pub fn authorize(&self, action: Action) -> Result<Permit, S3Error> {
+    pub(crate) fn authorize(&self, action: Action) -> Result<Permit, S3Error> {
         self.requester
             .authorize(&self.state, action, Resource::Service)
     }
@@ -218,12 +222,12 @@ impl AdminContext {
     }
 
     /// Parses the request body as JSON.
-    pub fn json_body<T: DeserializeOwned>(&self) -> Result<T, S3Error> {
+    pub(crate) fn json_body<T: DeserializeOwned>(&self) -> Result<T, S3Error> {
         from_json(&self.body)
     }
 
     /// Decrypts the request body and parses it as JSON.
-    pub async fn decrypt_json_body<T: DeserializeOwned>(&self) -> Result<T, S3Error> {
+    pub(crate) async fn decrypt_json_body<T: DeserializeOwned>(&self) -> Result<T, S3Error> {
         from_json(&self.decrypt_body().await?)
     }
 
@@ -256,7 +260,7 @@ impl AdminContext {
     /// Commits a command and waits until every live node has applied it.
     ///
     /// If the request requires a revision, its first change is conditional on that.
-    pub async fn propose(&self, command: Command) -> Result<(), S3Error> {
+    pub(crate) async fn propose(&self, command: Command) -> Result<(), S3Error> {
         read_only::check_writable(&command, self)?;
         let change = changes::describe(&command, &self.state);
         let command = self.conditional(command)?;
@@ -284,43 +288,56 @@ impl AdminContext {
         command.map_err(|cause| map_propose_error(&ProposeError::Rejected(cause)))
     }
 
-    /// Builds a JSON response encrypted with the caller's secret key.
-    pub(crate) async fn encrypted_json_response<T: Serialize>(
-        &self,
-        document: &T,
-    ) -> Result<AdminResponse, S3Error> {
-        self.encrypted_response(Zeroizing::new(to_json(document)?))
-            .await
+    /// Adds a header to the response, if the request succeeds.
+    pub(crate) fn set_header(&self, name: &'static str, value: &str) {
+        if let Ok(value) = HeaderValue::from_bytes(value.as_bytes()) {
+            self.response_headers.lock().insert(name, value);
+        }
     }
 
-    /// Builds a text response encrypted with the caller's secret key.
-    pub(crate) async fn encrypted_text_response(
-        &self,
-        text: String,
-    ) -> Result<AdminResponse, S3Error> {
-        self.encrypted_response(Zeroizing::new(text.into_bytes()))
-            .await
+    /// Reports the revision of the record that the response describes. A change can be conditional
+    /// on it: see [`Self::propose`].
+    pub(crate) fn report_revision(&self, subject: Subject<'_>) {
+        self.set_header(s3_types::REVISION, &self.state.revision(subject));
     }
 
-    async fn encrypted_response(
-        &self,
-        plaintext: Zeroizing<Vec<u8>>,
-    ) -> Result<AdminResponse, S3Error> {
+    /// Logs and reports a part of an accepted request that has no effect.
+    pub(crate) fn warn(&self, warning: Option<&str>) {
+        if let Some(warning) = warning {
+            tracing::warn!(warning, "accepted a setting that has no effect");
+            self.set_header(s3_types::WARNING_HEADER, warning);
+        }
+    }
+
+    /// Encrypts a confidential response, and adds the handler's headers.
+    pub(crate) async fn finish(&self, response: AdminResponse) -> Result<HttpResponse, S3Error> {
+        let body = match response.content {
+            Content::Plain(bytes) => Either::Left(Full::new(bytes)),
+            Content::Confidential(plaintext) => Either::Left(self.encrypt(plaintext).await?.into()),
+            Content::Stream(stream) => Either::Right(stream),
+        };
+        let mut response = http_response(response.status, response.content_type, body);
+        let headers = std::mem::take(&mut *self.response_headers.lock());
+        response.headers_mut().extend(headers);
+        Ok(response)
+    }
+
+    async fn encrypt(&self, plaintext: Zeroizing<Vec<u8>>) -> Result<Vec<u8>, S3Error> {
         if self.is_console {
-            return Ok(raw_json_response(plaintext.to_vec()));
+            return Ok(plaintext.to_vec());
         }
         let keys = Arc::clone(&self.response_keys);
         let (access_key, secret) = (self.access_key().to_owned(), self.secret.clone());
         let ciphertext = self.run_blocking(move || keys.encrypt(&access_key, &secret, &plaintext));
-        Ok(raw_json_response(
-            ciphertext.await.ok_or(ErrorCode::InternalError)?,
-        ))
+        ciphertext
+            .await
+            .ok_or_else(|| ErrorCode::InternalError.into())
     }
 
     /// Runs CPU-bound `work`, such as a key derivation, on a blocking thread.
     ///
     /// The work continues if the client disconnects, so it holds the request's slot.
-    pub async fn run_blocking<T: Send + 'static>(
+    pub(crate) async fn run_blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> Option<T> + Send + 'static,
     ) -> Option<T> {

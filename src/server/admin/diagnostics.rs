@@ -1,136 +1,118 @@
-//! Traces, logs, speed tests, profiles and record inspection.
+//! Profiles and record inspection, and the other diagnostics.
+
+mod locks;
+pub(crate) mod metrics;
+pub(crate) mod speedtest;
+mod trace;
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
-use admin_api::archive::{Files, pack};
-use admin_api::response::streaming::{stream_lines, stream_raw};
-use admin_api::response::{AdminResponse, empty_response, json_response, raw_json_response};
-use admin_api::{
-    AdminContext, DiagnosticOp, InspectTarget, SpeedTestRequest, StreamRequest, TraceKind,
-};
-use auth::{Action, encrypt_with_one_time_key};
-use bytes::Bytes;
-use futures_util::future::join_all;
-use http::HeaderValue;
-use http::header::CONTENT_TYPE;
-use proto::node_control::ProfileRequest;
-use proto::{Convert, admin as pb};
+use admin_types::routes;
+use auth::encrypt_with_one_time_key;
 use s3_types::{ErrorCode, Query, S3Error};
 use serde_json::json;
-use server_host::profile::Profile;
+use server_host::profile::{Profile, ProfileRequest};
+use server_node::local_node::LocalNode;
 use store::DriveInspection;
 use tokio::sync::mpsc;
 use types::ObjectKey;
 use zeroize::Zeroizing;
 
-use super::{ByNode, ClusterAdmin, health_info, metrics};
-use crate::speedtest::{SpeedTestRunner, error_line};
+use crate::archive::{Files, pack};
+use crate::cluster::ClusterAdmin;
+use crate::cluster::calls::{ByNode, NodeHandler};
+use crate::context::AdminContext;
+use crate::handler::Handler;
+use crate::response::streaming::stream_raw;
+use crate::response::{AdminResponse, ZIP, json_response, response_with_type};
 
 /// Time allowed for a response beyond the profiling duration.
 const PROFILE_TIMEOUT_MARGIN: Duration = Duration::from_secs(10);
 /// First byte of an inspection. It announces the key, followed by the ciphertext.
 const FORMAT_INLINE_KEY: u8 = 1;
+/// MinIO's per-object metadata file. Its documentation appends this to the object name.
+const XL_META_SUFFIX: &str = "/xl.meta";
+/// The allowed durations of profiles and speed tests.
+const DURATION_RANGE: RangeInclusive<Duration> =
+    Duration::from_millis(100)..=Duration::from_secs(600);
 
-pub(super) async fn handle(
-    op: DiagnosticOp,
-    admin: &Arc<ClusterAdmin>,
-    ctx: &AdminContext,
-) -> Result<AdminResponse, S3Error> {
-    match op {
-        DiagnosticOp::Subscribe(kind) => subscribe(kind, admin, ctx),
-        DiagnosticOp::Metrics(options) => metrics::stream(options, admin, ctx),
-        DiagnosticOp::HealthInfo(names) => health_info::report(names, admin, ctx).await,
-        DiagnosticOp::SpeedTest(kind) => {
-            stream_lines(&ctx.connection, || start_speed_test(kind, admin))
+/// Returns the duration of a profile or speed test, which defaults to 10 seconds.
+fn requested_duration(time: Option<Duration>) -> Result<Duration, S3Error> {
+    let time =
+        Some(time.unwrap_or(Duration::from_secs(10))).filter(|time| DURATION_RANGE.contains(time));
+    time.ok_or_else(|| ErrorCode::XMinioAdminInvalidArgument.into())
+}
+
+impl Handler for routes::Profile {
+    fn validate(&self) -> Result<(), S3Error> {
+        requested_duration(self.duration).map(drop)
+    }
+
+    async fn handle(self, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+        download_profiles(
+            ProfileRequest::Timed(requested_duration(self.duration)?),
+            ctx,
+        )
+    }
+}
+
+impl NodeHandler for routes::Profile {
+    type Input = ProfileRequest;
+    type Output = Profile;
+
+    async fn execute(mode: ProfileRequest, node: &LocalNode) -> Result<Self::Output, String> {
+        node.profiler.run(mode).await
+    }
+}
+
+impl Handler for routes::StopProfiling {
+    async fn handle(self, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+        download_profiles(ProfileRequest::Stop, ctx)
+    }
+}
+
+impl Handler for routes::StartProfiling {
+    async fn handle(self, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+        let mut nodes = Vec::new();
+        for (node, result) in run_profilers(ProfileRequest::Start, &ctx.admin).await {
+            nodes.push(
+                json!({ "nodeName": node, "success": result.is_ok(), "error": result.err() }),
+            );
         }
-        DiagnosticOp::Profile(ProfileRequest::Start) => start_profiling(admin, ctx).await,
-        DiagnosticOp::Profile(request) => download_profiles(request, admin, ctx),
-        DiagnosticOp::DevNull => Ok(empty_response()),
-        // MinIO reports the time spent waiting for a lock. Sarsen takes none.
-        DiagnosticOp::DevNullExtraTime => json_response(&json!({ "dur": 0 })),
-        DiagnosticOp::Inspect(target) => inspect(target, admin, ctx).await,
+        json_response(&nodes)
     }
-}
-
-/// Streams trace events or logs until the client disconnects.
-fn subscribe(
-    mut request: StreamRequest,
-    admin: &ClusterAdmin,
-    ctx: &AdminContext,
-) -> Result<AdminResponse, S3Error> {
-    // Bootstrap traces expose most of the log, so they need the permission to read logs.
-    if let StreamRequest::Trace { kinds, .. } = &mut request
-        && let Err(denied) = ctx.authorize(Action::ConsoleLog)
-        && kinds.remove(&TraceKind::Bootstrap)
-        && kinds.is_empty()
-    {
-        return Err(denied);
-    }
-    stream_lines(&ctx.connection, || admin.subscribe(&request))
-}
-
-/// Starts a speed test, and returns its results as JSON lines.
-fn start_speed_test(kind: SpeedTestRequest, admin: &ClusterAdmin) -> mpsc::Receiver<Bytes> {
-    let (sender, receiver) = mpsc::channel(1);
-    let Ok(guard) = Arc::clone(&admin.speed_test_lock).try_lock_owned() else {
-        let busy = error_line("another speed test is running".to_owned());
-        // The new channel has capacity for this line.
-        let _ = sender.try_send(busy);
-        return receiver;
-    };
-    let test = SpeedTestRunner {
-        node: Arc::clone(&admin.node),
-        nodes: admin.addresses(),
-    };
-    // Run to completion even if the client disconnects, so that the test data is removed.
-    tokio::spawn(async move {
-        let _guard = guard;
-        test.run(kind, &sender).await;
-    });
-    receiver
-}
-
-/// Starts profiling on all nodes.
-async fn start_profiling(admin: &ClusterAdmin, _: &AdminContext) -> Result<AdminResponse, S3Error> {
-    let mut nodes = Vec::new();
-    for (node, result) in run_profilers(ProfileRequest::Start, admin).await {
-        nodes.push(json!({ "nodeName": node, "success": result.is_ok(), "error": result.err() }));
-    }
-    json_response(&nodes)
 }
 
 /// Collects the profiles of all nodes and returns them as a zip archive.
 fn download_profiles(
     request: ProfileRequest,
-    admin: &Arc<ClusterAdmin>,
     ctx: &AdminContext,
 ) -> Result<AdminResponse, S3Error> {
-    let admin = Arc::clone(admin);
-    let mut response =
-        stream_raw(&ctx.connection, || {
-            let (sender, archive) = mpsc::channel(1);
-            tokio::spawn(async move {
-                let mut files = Files::new();
-                for (node, result) in run_profilers(request, &admin).await {
-                    let texts = result
-                        .unwrap_or_else(|reason| [("error".to_owned(), reason + "\n")].into())
-                        .into_iter();
-                    files.extend(texts.map(|(kind, text)| {
+    let admin = Arc::clone(&ctx.admin);
+    stream_raw(&ctx.connection, ZIP, || {
+        let (sender, archive) = mpsc::channel(1);
+        tokio::spawn(async move {
+            let mut files = Files::new();
+            for (node, result) in run_profilers(request, &admin).await {
+                let texts = result
+                    .unwrap_or_else(|reason| [("error".to_owned(), reason + "\n")].into())
+                    .into_iter();
+                files.extend(
+                    texts.map(|(kind, text)| {
                         (format!("profile-{node}-{kind}.txt"), text.into_bytes())
-                    }));
-                }
-                if let Ok(packed) = pack(files) {
-                    // The client may have disconnected.
-                    let _ = sender.send(packed.into()).await;
-                }
-            });
-            archive
-        })?;
-    let kind = HeaderValue::from_static("application/zip");
-    response.headers_mut().insert(CONTENT_TYPE, kind);
-    Ok(response)
+                    }),
+                );
+            }
+            if let Ok(packed) = pack(files) {
+                // The client may have disconnected.
+                let _ = sender.send(packed.into()).await;
+            }
+        });
+        archive
+    })
 }
 
 async fn run_profilers(mode: ProfileRequest, admin: &ClusterAdmin) -> ByNode<Profile> {
@@ -138,45 +120,59 @@ async fn run_profilers(mode: ProfileRequest, admin: &ClusterAdmin) -> ByNode<Pro
         ProfileRequest::Timed(time) => time,
         ProfileRequest::Start | ProfileRequest::Stop => Duration::ZERO,
     };
-    let node = &admin.node;
+    let nodes = Vec::from_iter(admin.addresses().into_keys());
     let results = admin
-        .addresses()
-        .into_iter()
-        .map(async |(target, address)| {
-            let results = if target == node.topology.node_id {
-                node.profiler.run(mode).await
-            } else {
-                let request: pb::ProfileRequest = mode.to_proto();
-                let response = node
-                    .admin_client
-                    .call_with_timeout(target, request, time + PROFILE_TIMEOUT_MARGIN)
-                    .await;
-                response.map(|response| response.reports)
-            };
-            (address, results)
-        });
-    join_all(results).await.into_iter().collect()
+        .ask_each::<routes::Profile>(nodes, mode, time + PROFILE_TIMEOUT_MARGIN)
+        .await;
+    let results = results.into_iter();
+    results
+        .map(|(node, result)| (admin.address(node), result))
+        .collect()
+}
+
+/// The object to inspect. MinIO's API calls the bucket `volume` and the key `file`.
+#[derive(Debug, PartialEq, Eq)]
+struct InspectTarget {
+    bucket: String,
+    key: ObjectKey,
+}
+
+impl InspectTarget {
+    fn parse(volume: &str, file: &str) -> Result<Self, S3Error> {
+        let key = file.trim_matches('/');
+        let key = ObjectKey::parse(key.strip_suffix(XL_META_SUFFIX).unwrap_or(key));
+        Ok(Self {
+            bucket: volume.trim_matches('/').to_owned(),
+            key: key.map_err(|_| ErrorCode::XMinioAdminInvalidArgument)?,
+        })
+    }
+}
+
+impl Handler for routes::Inspect {
+    fn validate(&self) -> Result<(), S3Error> {
+        InspectTarget::parse(&self.bucket, &self.key).map(drop)
+    }
+
+    async fn handle(self, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+        inspect(InspectTarget::parse(&self.bucket, &self.key)?, ctx).await
+    }
+}
+
+impl Handler for routes::InspectWithForm {
+    /// Clients also send the public key of a discontinued support service in the form. It is
+    /// ignored: they accept a response that includes its own key.
+    async fn handle(self, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+        let form = str::from_utf8(&ctx.body).map_err(|_| ErrorCode::XMinioAdminInvalidArgument)?;
+        let form = Query::parse(form)?;
+        let value = |name| form.value(name).unwrap_or_default();
+        inspect(InspectTarget::parse(value("volume"), value("file"))?, ctx).await
+    }
 }
 
 /// Returns each drive's records of an object, encrypted with a one-time key for passing on to third
-/// parties. If `target` is `None`, the request body names the object.
-///
-/// Clients also send the public key of a discontinued support service there. It is ignored: they
-/// accept a response that includes its own key.
-async fn inspect(
-    target: Option<InspectTarget>,
-    admin: &ClusterAdmin,
-    ctx: &AdminContext,
-) -> Result<AdminResponse, S3Error> {
-    let target = match target {
-        Some(target) => target,
-        None => {
-            let form =
-                str::from_utf8(&ctx.body).map_err(|_| ErrorCode::XMinioAdminInvalidArgument)?;
-            InspectTarget::parse(&Query::parse(form)?)?
-        }
-    };
-    let records = records_by_drive(&target.bucket, &target.key, admin, ctx).await?;
+/// parties.
+async fn inspect(target: InspectTarget, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+    let records = records_by_drive(&target.bucket, &target.key, &ctx.admin, ctx).await?;
     let is_absent = |records: &Result<Vec<String>, _>| records.as_ref().is_ok_and(Vec::is_empty);
     if records.values().all(is_absent) {
         return Err(ErrorCode::NoSuchKey.into());
@@ -192,15 +188,15 @@ async fn inspect(
     let mut key = Zeroizing::new([0; 32]);
     getrandom::fill(&mut key[..]).map_err(|_| ErrorCode::InternalError)?;
     let ciphertext = encrypt_with_one_time_key(&key, &archive).ok_or(ErrorCode::InternalError)?;
-    let mut response =
-        raw_json_response([&[FORMAT_INLINE_KEY][..], &key[..], &ciphertext].concat());
-    let content_type = HeaderValue::from_static("application/octet-stream");
-    response.headers_mut().insert(CONTENT_TYPE, content_type);
-    Ok(response)
+    let document = [&[FORMAT_INLINE_KEY][..], &key[..], &ciphertext].concat();
+    Ok(response_with_type(
+        "application/octet-stream",
+        document.into(),
+    ))
 }
 
 /// Returns the records of a key as text, or the error that prevented reading them, by drive name.
-pub(super) async fn records_by_drive(
+pub(crate) async fn records_by_drive(
     bucket: &str,
     key: &ObjectKey,
     admin: &ClusterAdmin,
@@ -217,4 +213,39 @@ pub(super) async fn records_by_drive(
         Some((admin.drive_name(handle), records))
     };
     Ok(found.into_iter().filter_map(with_name).collect())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::handler::parse_for_test;
+
+    #[test]
+    fn parses_target_with_or_without_xl_meta() {
+        let target = |form: &str| {
+            let request: routes::Inspect = parse_for_test(&format!("?{form}")).ok()?;
+            InspectTarget::parse(&request.bucket, &request.key).ok()
+        };
+        let key = |key: &str| {
+            let bucket = "b".to_owned();
+            let key = ObjectKey::parse(key).unwrap();
+            Some(InspectTarget { bucket, key })
+        };
+        assert_eq!(target("volume=b&file=a%2Fc%2Fxl.meta"), key("a/c"));
+        assert_eq!(target("volume=b&file=/a"), key("a"));
+        assert_eq!(target("volume=b"), None);
+    }
+
+    #[test]
+    fn parses_duration_and_ignores_profiler_type() {
+        let time = |query: &str| {
+            let request = parse_for_test::<routes::Profile>(&format!("?{query}"));
+            request.map(|request| requested_duration(request.duration).unwrap())
+        };
+        let seconds = |seconds| Ok(Duration::from_secs(seconds));
+        assert_eq!(time("profilerType=cpu,mem,block&duration=3s"), seconds(3));
+        assert_eq!(time("profilerType=cpu"), seconds(10));
+        let too_long = "profilerType=cpu&duration=1h";
+        assert_eq!(time(too_long), Err(ErrorCode::XMinioAdminInvalidArgument));
+    }
 }

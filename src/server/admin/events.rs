@@ -1,82 +1,149 @@
 //! The status and backlogs of notification targets, and the checks of changes to them.
 
+mod node_backlog;
+
 use std::time::Duration;
 
-use admin_api::response::{AdminResponse, json_response};
-use admin_api::{AdminContext, BacklogOp, invalid_argument};
 use admin_types::events::{
     EventList, EventStatus, LogTargetStatus, NodeBacklogReport, PurgeResult, RetryResult,
     TargetStatus, UndeliveredEvent,
 };
+use admin_types::routes;
+use admin_types::routes::parameters::invalid_argument;
 use cluster_state::State;
-use futures_util::future::join_all;
-use notify::{QueueAction, QueueReport, QueueSelection, Target, TargetName, find_subscriber};
-use proto::admin as pb;
+use notify::{QueueReport, QueueSelection, Target, TargetName, find_subscriber};
 use s3_types::{ErrorCode, S3Error, iso8601};
 use server_config::Config;
 use server_host::certs::trust::client_config;
-use server_node::node_facts::NodeFacts;
-use types::NodeId;
+use server_node::local_node::LocalNode;
 
-use super::ClusterAdmin;
-use crate::node_admin::from_document;
-use crate::node_backlog;
+use self::node_backlog::{BacklogAction, BacklogRequest};
+use crate::cluster::ClusterAdmin;
+use crate::cluster::calls::{NodeHandler, PEER_TIMEOUT};
+use crate::context::AdminContext;
+use crate::handler::Handler;
 
 /// Time limit for a node to list, retry or purge its own queue. The action continues afterwards.
 const BACKLOG_TIMEOUT: Duration = Duration::from_secs(50);
 
-/// Returns the status of all targets, or of those that `bucket` may use, summed over the nodes.
-pub(super) async fn status(
-    bucket: Option<String>,
-    admin: &ClusterAdmin,
-    _: &AdminContext,
-) -> Result<AdminResponse, S3Error> {
-    let node = &admin.node;
-    let log_targets = async {
-        if bucket.is_some() {
-            return Vec::new();
-        }
-        let responses = admin.broadcast(pb::FactsRequest {}).await.into_iter();
-        let peers = responses.flat_map(|(_, response)| from_document::<NodeFacts>(response?));
-        let reports = peers.flat_map(|facts| facts.log_targets);
-        LogTargetStatus::sum(reports.chain(node.sources.sinks.audit.status()))
-    };
-    let (mut targets, peers, log_targets) = tokio::join!(
-        node.event_targets(),
-        admin.broadcast(pb::EventTargetsRequest {}),
-        log_targets
-    );
-    let mut unreachable = admin.addresses();
-    unreachable.remove(&node.topology.node_id);
-    for (peer, response) in peers {
-        if let Ok(reported) = response.and_then(from_document::<Vec<TargetStatus>>) {
-            unreachable.remove(&peer);
-            for target in reported {
-                merge(&mut targets, target);
+impl Handler for routes::GetEventStatus {
+    /// Returns the status of all targets, or of those that `bucket` may use, summed over the nodes.
+    async fn handle(self, ctx: &AdminContext) -> Result<EventStatus, S3Error> {
+        let admin = &ctx.admin;
+        let bucket = self.bucket;
+        let node = &admin.node;
+        let log_targets = async {
+            if bucket.is_some() {
+                return Vec::new();
+            }
+            let peers = admin
+                .ask_each::<routes::GetAdvice>(admin.live_peers(), (), PEER_TIMEOUT)
+                .await;
+            let reports = peers
+                .into_values()
+                .flatten()
+                .flat_map(|facts| facts.log_targets);
+            LogTargetStatus::sum(reports.chain(node.sources.sinks.audit.status()))
+        };
+        let (mut targets, peers, log_targets) = tokio::join!(
+            node.event_targets(),
+            admin.ask_each::<Self>(admin.live_peers(), (), PEER_TIMEOUT),
+            log_targets
+        );
+        let mut unreachable = admin.addresses();
+        unreachable.remove(&node.topology.node_id);
+        for (peer, response) in peers {
+            if let Ok(reported) = response {
+                unreachable.remove(&peer);
+                for target in reported {
+                    merge(&mut targets, target);
+                }
             }
         }
+        if let Some(bucket) = bucket {
+            targets.retain(|target| node.sources.notifier.allows_bucket(&target.arn, &bucket));
+        }
+        Ok(EventStatus {
+            targets,
+            log_targets,
+            unreachable_nodes: unreachable.into_values().collect(),
+        })
     }
-    if let Some(bucket) = bucket {
-        targets.retain(|target| node.sources.notifier.allows_bucket(&target.arn, &bucket));
-    }
-    json_response(&EventStatus {
-        targets,
-        log_targets,
-        unreachable_nodes: unreachable.into_values().collect(),
-    })
 }
 
-/// Lists, retries or discards undelivered events, audit records or log lines on all nodes.
-pub(super) async fn manage_backlog(
-    op: BacklogOp,
+impl NodeHandler for routes::GetEventStatus {
+    type Input = ();
+    type Output = Vec<TargetStatus>;
+
+    async fn execute((): (), node: &LocalNode) -> Result<Self::Output, String> {
+        Ok(node.event_targets().await)
+    }
+}
+
+impl Handler for routes::ListEvents {
+    async fn handle(self, ctx: &AdminContext) -> Result<EventList, S3Error> {
+        let request = BacklogRequest {
+            action: BacklogAction::List,
+            arn: self.arn,
+            bucket: self.bucket,
+            only_dead_letters: self.only_dead_letters,
+        };
+        let (report, unreachable_nodes) = manage_backlog(request, &ctx.admin).await?;
+        let mut events = report.events;
+        let is_truncated = events.len() > QueueReport::LISTED_MAX;
+        events.sort_by(|one, other| one.time.cmp(&other.time));
+        events.truncate(QueueReport::LISTED_MAX);
+        Ok(EventList {
+            events,
+            is_truncated,
+            unreachable_nodes,
+        })
+    }
+}
+
+impl Handler for routes::RetryEvents {
+    async fn handle(self, ctx: &AdminContext) -> Result<RetryResult, S3Error> {
+        let request = BacklogRequest {
+            action: BacklogAction::Retry,
+            arn: self.arn,
+            bucket: self.bucket,
+            only_dead_letters: self.only_dead_letters,
+        };
+        let (report, unreachable_nodes) = manage_backlog(request, &ctx.admin).await?;
+        Ok(RetryResult {
+            retried: report.changed,
+            unreachable_nodes,
+        })
+    }
+}
+
+impl Handler for routes::PurgeEvents {
+    async fn handle(self, ctx: &AdminContext) -> Result<PurgeResult, S3Error> {
+        let request = BacklogRequest {
+            action: BacklogAction::Purge,
+            arn: self.arn,
+            bucket: self.bucket,
+            only_dead_letters: self.only_dead_letters,
+        };
+        let (report, unreachable_nodes) = manage_backlog(request, &ctx.admin).await?;
+        Ok(PurgeResult {
+            purged: report.changed,
+            unreachable_nodes,
+        })
+    }
+}
+
+/// Lists, retries or discards undelivered events, audit records or log lines on all nodes. Also
+/// returns the addresses of the nodes that did not respond.
+async fn manage_backlog(
+    op: BacklogRequest,
     admin: &ClusterAdmin,
-    _: &AdminContext,
-) -> Result<AdminResponse, S3Error> {
+) -> Result<(NodeBacklogReport, Vec<String>), S3Error> {
     let target = TargetName::parse_arn(&op.arn);
     let unknown_target = "This is neither the ARN of a notification target, nor the name of an audit \
                           or log target. `admin event status` lists them.";
     // An administrator must not be able to erase the audit trail during an outage of its target.
-    if target.is_none() && op.action == QueueAction::Purge && !op.only_dead_letters {
+    if target.is_none() && op.action == BacklogAction::Purge && !op.only_dead_letters {
         return Err(invalid_argument(
             "This is not the ARN of a notification target. Of an audit or log target, only the dead \
              letters can be discarded: add --dead-letters. `admin event status` lists the targets.",
@@ -87,57 +154,24 @@ pub(super) async fn manage_backlog(
     if let Some(target) = target {
         report.merge(manage_changes(&op, &target, admin).await?);
     }
-    match op.action {
-        QueueAction::List => {
-            let mut events = report.events;
-            let is_truncated = events.len() > QueueReport::LISTED_MAX;
-            events.sort_by(|one, other| one.time.cmp(&other.time));
-            events.truncate(QueueReport::LISTED_MAX);
-            json_response(&EventList {
-                events,
-                is_truncated,
-                unreachable_nodes,
-            })
-        }
-        QueueAction::Retry => json_response(&RetryResult {
-            retried: report.changed,
-            unreachable_nodes,
-        }),
-        QueueAction::Purge => json_response(&PurgeResult {
-            purged: report.changed,
-            unreachable_nodes,
-        }),
-    }
+    Ok((report, unreachable_nodes))
 }
 
 /// Applies an action to the queue that each node keeps for itself. Returns `None` if no node has the
 /// target, and the addresses of the nodes that did not respond.
 async fn manage_on_nodes(
-    op: &BacklogOp,
+    op: &BacklogRequest,
     admin: &ClusterAdmin,
 ) -> (Option<NodeBacklogReport>, Vec<String>) {
-    let (node, live) = (&admin.node, admin.live_nodes());
-    let live = &live;
-    let call = |(id, address): (NodeId, String)| async move {
-        let request = node_backlog::to_request(op);
-        let response = if id == node.topology.node_id {
-            node_backlog::execute(node, request).await.ok()
-        } else if live.contains_key(&id) {
-            let response = node
-                .admin_client
-                .call_with_timeout(id, request, BACKLOG_TIMEOUT);
-            response.await.and_then(from_document).ok()
-        } else {
-            None
-        };
-        (address, response)
-    };
     let (mut sum, mut unreachable) = (None::<NodeBacklogReport>, Vec::new());
-    for (address, response) in join_all(admin.addresses().into_iter().map(call)).await {
+    for (address, response) in admin
+        .ask_all::<routes::ListEvents>(op.clone(), BACKLOG_TIMEOUT)
+        .await
+    {
         match response {
-            Some(Some(report)) => sum.get_or_insert_default().merge(report),
-            Some(None) => {}
-            None => unreachable.push(address),
+            Ok(Some(report)) => sum.get_or_insert_default().merge(report),
+            Ok(None) => {}
+            Err(_) => unreachable.push(address),
         }
     }
     (sum, unreachable)
@@ -145,7 +179,7 @@ async fn manage_on_nodes(
 
 /// Applies an action to the events that are stored with their changes.
 async fn manage_changes(
-    op: &BacklogOp,
+    op: &BacklogRequest,
     target: &TargetName,
     admin: &ClusterAdmin,
 ) -> Result<NodeBacklogReport, S3Error> {
@@ -154,7 +188,12 @@ async fn manage_changes(
         bucket: op.bucket.clone(),
         only_dead_letters: op.only_dead_letters,
     };
-    let report = admin.node.store.queue().manage(op.action, selection).await;
+    let report = admin
+        .node
+        .store
+        .queue()
+        .manage(op.action.into(), selection)
+        .await;
     let report = report.map_err(|reason| {
         let message = format!(
             "Failed to reach all events: {reason}. Check the nodes with `admin event status`, \
@@ -189,7 +228,7 @@ fn merge(targets: &mut Vec<TargetStatus>, reported: TargetStatus) {
 
 /// Rejects a new or changed target that is invalid or unreachable, and the removal of one that a
 /// bucket still queues events for. Other targets are not contacted.
-pub(super) async fn check_changed_targets(
+pub(crate) async fn check_changed_targets(
     old: &Config,
     new: &Config,
     state: &State,

@@ -1,4 +1,4 @@
-//! Fuzz targets for the private parsers of the admin API and STS; see `cluster-tests/fuzz`.
+//! Fuzz targets for the private parsers of the admin API; see `cluster-tests/fuzz`.
 
 use admin_types::access_keys::{AddServiceAccountRequest, UpdateServiceAccountRequest};
 use admin_types::heal::HealOptions;
@@ -7,25 +7,20 @@ use admin_types::iam::{
 };
 use admin_types::iam_archive::{GroupEntry, ImportedServiceAccount, MappingEntry};
 use cluster_state::Credential;
-use http::Method;
-use s3_types::Query;
 use serde::de::DeserializeOwned;
 use settings::Settings;
 
 use crate::archive;
 use crate::iam::{service_accounts, users};
 pub use crate::kms::batch::fuzz::batch_job;
-pub use crate::providers::oidc::fuzz::oidc_token;
 use crate::request::from_json;
-use crate::router::op::Op;
-use crate::sts::request::StsRequest;
+use crate::router::table;
 
 /// Parses `METHOD path?query`, where the path follows the API version.
 pub fn admin_request(input: &[u8]) -> Option<()> {
     let (method, target) = str::from_utf8(input).ok()?.split_once(' ')?;
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
-    let method = Method::from_bytes(method.as_bytes()).ok()?;
-    Op::parse(&method, path, query).ok()?.map(drop)
+    table::parse(method, path, query).ok().map(drop)
 }
 
 fn parse_json<T: DeserializeOwned>(document: &[u8]) -> Option<()> {
@@ -78,15 +73,5 @@ pub fn admin_settings(input: &[u8]) -> Option<()> {
     let stored = Settings::from_stored(&settings.to_string());
     assert_eq!(stored.to_env(), settings.to_env());
     settings.to_redacted_string();
-    Some(())
-}
-
-/// Parses the form of an STS request.
-pub fn sts_request(input: &[u8]) -> Option<()> {
-    let form = Query::parse(str::from_utf8(input).ok()?).ok()?;
-    let request = StsRequest::parse(&form).ok()?;
-    if let Some(duration) = request.duration {
-        assert!(settings::SESSION_DURATION_RANGE.contains(&duration));
-    }
     Some(())
 }

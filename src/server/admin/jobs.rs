@@ -3,43 +3,55 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use admin_api::response::{AdminResponse, empty_response, json_response};
-use admin_api::{AdminContext, invalid_argument};
-use admin_types::jobs::{ControlChange, JobList};
+use admin_types::jobs::{JobList, KindStatus};
+use admin_types::routes;
+use admin_types::routes::parameters::invalid_argument;
 use cluster_state::{Command, JobsChange};
-use proto::admin::JobsRequest;
 use s3_types::S3Error;
+use server_node::local_node::LocalNode;
 
-use super::ClusterAdmin;
+use crate::cluster::calls::NodeHandler;
+use crate::context::AdminContext;
+use crate::handler::Handler;
 
 const PEER_TIMEOUT: Duration = Duration::from_secs(3);
 
-pub(super) async fn list(
-    admin: &ClusterAdmin,
-    ctx: &AdminContext,
-) -> Result<AdminResponse, S3Error> {
-    let controls = ctx.state.jobs.controls.clone();
-    let mut list = JobList {
-        budget_percent: controls.budget_percent(),
-        controls,
-        nodes: BTreeMap::new(),
-        unreachable: BTreeMap::new(),
-    };
-    let local = admin.node.job_report();
-    for (address, report) in admin.collect(JobsRequest {}, PEER_TIMEOUT, local).await {
-        match report {
-            Ok(kinds) => drop(list.nodes.insert(address, kinds)),
-            Err(reason) => drop(list.unreachable.insert(address, reason)),
+impl Handler for routes::ListJobs {
+    async fn handle(self, ctx: &AdminContext) -> Result<JobList, S3Error> {
+        let controls = ctx.state.jobs.controls.clone();
+        let mut list = JobList {
+            budget_percent: controls.budget_percent(),
+            controls,
+            nodes: BTreeMap::new(),
+            unreachable: BTreeMap::new(),
+        };
+
+        for (address, report) in ctx.admin.ask_all::<Self>((), PEER_TIMEOUT).await {
+            match report {
+                Ok(kinds) => drop(list.nodes.insert(address, kinds)),
+                Err(reason) => drop(list.unreachable.insert(address, reason)),
+            }
         }
+        Ok(list)
     }
-    json_response(&list)
 }
 
-pub(super) async fn control(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-    let change: ControlChange = ctx.json_body()?;
-    change.validate().map_err(invalid_argument)?;
-    ctx.propose(Command::Jobs(JobsChange::Control(change)))
-        .await?;
-    tracing::info!(?change, "changed the controls of background jobs");
-    Ok(empty_response())
+impl NodeHandler for routes::ListJobs {
+    type Input = ();
+    type Output = Vec<KindStatus>;
+
+    async fn execute((): (), node: &LocalNode) -> Result<Self::Output, String> {
+        Ok(node.job_report())
+    }
+}
+
+impl Handler for routes::ControlJobs {
+    async fn handle(self, ctx: &AdminContext) -> Result<(), S3Error> {
+        let change = Self::read_body(ctx).await?;
+        change.validate().map_err(invalid_argument)?;
+        ctx.propose(Command::Jobs(JobsChange::Control(change)))
+            .await?;
+        tracing::info!(?change, "changed the controls of background jobs");
+        Ok(())
+    }
 }

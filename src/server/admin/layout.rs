@@ -1,25 +1,29 @@
 //! `admin layout`: adds, drains and removes drives, and changes the width.
 
+mod drive_groups;
+pub(crate) mod parity;
+mod plans;
+mod width;
+mod width_obstacles;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use admin_api::response::{AdminResponse, empty_response, json_response};
-use admin_api::{AdminContext, LayoutOp, invalid_argument, map_propose_error};
 use admin_types::jobs::JobKind;
 use admin_types::layout::{
-    LayoutAddition, LayoutDrive, LayoutEdits, LayoutPlan, LayoutRemoval, LayoutStatus, WidthChange,
+    LayoutDrive, LayoutEdits, LayoutPlan, LayoutRemoval, LayoutStatus, WidthChange,
 };
-use cluster_state::{Command, State};
+use admin_types::routes;
+use admin_types::routes::parameters::invalid_argument;
+use cluster_state::{Command, State, Subject};
 use drive::{Drive, Status};
-use futures_util::future::join_all;
+use iam::map_propose_error;
 use layout::{DriveRole, LayoutChange, PreviewError};
 use placement::PlanError;
-use proto::admin::FactsRequest;
 use s3_types::{ErrorCode, S3Error};
 use server_node::layout_facts::{check_space_to_cancel, observe};
 use server_node::layout_planning::{PlanningError, run_planner};
 use server_node::local_node::LayoutReport;
-use server_node::node_facts::NodeFacts;
 use server_node::registry_admin::{
     RegistryError, add_endpoints, is_safe_to_unplug, pinned_drives, remove_drives,
 };
@@ -27,16 +31,18 @@ use server_node::reprotection::Exemption;
 use tokio::time::{Instant, sleep};
 use types::NodeId;
 
-use super::ClusterAdmin;
-use super::heal::count_damaged;
-use crate::layout_admin::{
+use self::plans::{
     Drives, describe_error, describe_plan, drives_needed_by_moves, estimate_seconds_left,
     is_settled, nodes_needed_to_seal, offline_spares, parse_labels, resolve_edits, resolve_removal,
     unmerged_sources,
 };
-use crate::node_admin::from_document;
-use crate::width_admin::WidthPlanner;
-use crate::width_obstacles::{describe_full_drive, describe_missing_drives, describe_unmoved_keys};
+use self::width::WidthPlanner;
+use self::width_obstacles::{describe_full_drive, describe_missing_drives, describe_unmoved_keys};
+use crate::cluster::ClusterAdmin;
+use crate::context::AdminContext;
+use crate::handler::Handler;
+use crate::handler::access::{Access, Caller};
+use crate::heal::count_damaged;
 
 /// Time limit for the report of a node.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -44,76 +50,94 @@ const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 const SPACE_LAG: Duration = Duration::from_secs(4);
 const SPACE_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-pub(super) async fn handle(
-    op: LayoutOp,
-    admin: &ClusterAdmin,
-    ctx: &AdminContext,
-) -> Result<AdminResponse, S3Error> {
-    let node = &admin.node;
-    match op {
-        LayoutOp::Status => json_response(&describe_status(admin, ctx).await),
-        LayoutOp::Add => {
-            let request: LayoutAddition = ctx.json_body()?;
-            let labels = parse_labels(&request.zone, &request.rack).map_err(invalid_argument)?;
-            let role = if request.witness {
-                DriveRole::Witness
-            } else {
-                DriveRole::Spare
-            };
-            // A single node restarts when it gains peers.
-            if node.topology.is_single_node()
-                && request.endpoints.iter().any(|drive| drive.contains("://"))
-            {
-                let checked = admin.updater.check_installed().await;
-                checked.map_err(|reason| S3Error::new(ErrorCode::OperationAborted, reason))?;
-            }
-            add_endpoints(
-                node,
-                &request.endpoints,
-                labels,
-                role,
-                request.address.as_deref(),
-            )
+impl Handler for routes::AddDrives {
+    /// Only for root: an added drive is formatted and receives the cluster state, at a path and
+    /// address of the caller's choice.
+    async fn handle(self, ctx: &AdminContext) -> Result<(), S3Error> {
+        let (admin, node) = (&ctx.admin, &ctx.admin.node);
+        let request = Self::read_body(ctx).await?;
+        let labels = parse_labels(&request.zone, &request.rack).map_err(invalid_argument)?;
+        let role = if request.witness {
+            DriveRole::Witness
+        } else {
+            DriveRole::Spare
+        };
+        // A single node restarts when it gains peers.
+        if node.topology.is_single_node()
+            && request.endpoints.iter().any(|drive| drive.contains("://"))
+        {
+            let checked = admin.updater.check_installed().await;
+            checked.map_err(|reason| S3Error::new(ErrorCode::OperationAborted, reason))?;
+        }
+        add_endpoints(
+            node,
+            &request.endpoints,
+            labels,
+            role,
+            request.address.as_deref(),
+        )
+        .await
+        .map_err(map_registry_error)?;
+        tracing::info!(endpoints = ?request.endpoints, "registered drives");
+        Ok(())
+    }
+}
+
+impl Handler for routes::PlanLayout {
+    async fn handle(self, ctx: &AdminContext) -> Result<LayoutPlan, S3Error> {
+        ctx.report_revision(Subject::Layout);
+        Ok(compute_plan(&ctx.admin, ctx).await?.0)
+    }
+}
+
+impl Handler for routes::ApplyLayout {
+    async fn handle(self, ctx: &AdminContext) -> Result<LayoutPlan, S3Error> {
+        let force = self.force;
+        let (plan, change) = compute_plan(&ctx.admin, ctx).await?;
+        if plan.lowers_tolerance && !force {
+            return Err(map_planning_error(PlanningError::LowersTolerance));
+        }
+        ctx.propose(Command::Layout(change)).await?;
+        tracing::info!(
+            moves = plan.moves,
+            width = plan.after.width,
+            force,
+            "applied a layout plan"
+        );
+        Ok(plan)
+    }
+}
+
+impl Handler for routes::CancelLayout {
+    async fn handle(self, ctx: &AdminContext) -> Result<(), S3Error> {
+        cancel_plan(&ctx.admin, ctx).await?;
+        tracing::info!("cancelled the layout plan");
+        Ok(())
+    }
+}
+
+impl Handler for routes::RemoveDrives {
+    fn refine(&self, caller: &Caller<'_>, access: &mut Access) {
+        // A forced removal can lose data.
+        access.is_denied |= self.force && !caller.is_root;
+    }
+
+    async fn handle(self, ctx: &AdminContext) -> Result<(), S3Error> {
+        let (admin, node) = (&ctx.admin, &ctx.admin.node);
+        let force = self.force;
+        let LayoutRemoval { targets } = Self::read_body(ctx).await?;
+        let drives = resolve_removal(&targets, force, &describe_drives(admin, &ctx.state))
+            .map_err(invalid_argument)?;
+        remove_drives(node, &drives, force)
             .await
             .map_err(map_registry_error)?;
-            tracing::info!(endpoints = ?request.endpoints, "registered drives");
-            Ok(empty_response())
-        }
-        LayoutOp::Plan => json_response(&compute_plan(admin, ctx).await?.0),
-        LayoutOp::Apply { force } => {
-            let (plan, change) = compute_plan(admin, ctx).await?;
-            if plan.lowers_tolerance && !force {
-                return Err(map_planning_error(PlanningError::LowersTolerance));
-            }
-            ctx.propose(Command::Layout(change)).await?;
-            tracing::info!(
-                moves = plan.moves,
-                width = plan.after.width,
-                force,
-                "applied a layout plan"
-            );
-            json_response(&plan)
-        }
-        LayoutOp::Cancel => {
-            cancel_plan(admin, ctx).await?;
-            tracing::info!("cancelled the layout plan");
-            Ok(empty_response())
-        }
-        LayoutOp::Remove { force } => {
-            let LayoutRemoval { targets } = ctx.json_body()?;
-            let drives = resolve_removal(&targets, force, &describe_drives(admin, &ctx.state))
-                .map_err(invalid_argument)?;
-            remove_drives(node, &drives, force)
-                .await
-                .map_err(map_registry_error)?;
-            tracing::info!(?targets, force, "removed drives");
-            Ok(empty_response())
-        }
+        tracing::info!(?targets, force, "removed drives");
+        Ok(())
     }
 }
 
 /// Cancels the running plan, unless it is a change of width whose reversal could not finish.
-pub(super) async fn cancel_plan(admin: &ClusterAdmin, ctx: &AdminContext) -> Result<(), S3Error> {
+pub(crate) async fn cancel_plan(admin: &ClusterAdmin, ctx: &AdminContext) -> Result<(), S3Error> {
     let layout = &ctx.state.layout;
     let would_relocate = layout
         .previous
@@ -148,7 +172,7 @@ fn map_registry_error(error: RegistryError) -> S3Error {
     }
 }
 
-pub(super) fn map_planning_error(error: PlanningError) -> S3Error {
+pub(crate) fn map_planning_error(error: PlanningError) -> S3Error {
     match error {
         PlanningError::Preview(_) | PlanningError::LowersTolerance => {
             invalid_argument(error.to_string())
@@ -159,7 +183,7 @@ pub(super) fn map_planning_error(error: PlanningError) -> S3Error {
     }
 }
 
-pub(super) fn describe_drives(admin: &ClusterAdmin, state: &State) -> Drives {
+pub(crate) fn describe_drives(admin: &ClusterAdmin, state: &State) -> Drives {
     let (topology, layout) = (&admin.node.topology, &state.layout);
     let mut counts = layout.position_counts();
     if let Some(previous) = layout.previous_layout() {
@@ -276,24 +300,28 @@ async fn try_plan(
     planning.await.map_err(map_planning_error)
 }
 
-async fn describe_status(admin: &ClusterAdmin, ctx: &AdminContext) -> LayoutStatus {
-    let leader = admin.node.cluster_state.leader().map(NodeId::new);
-    let is_relocating = ctx.state.layout.previous.is_some();
-    let reports = fetch_reports(admin, |node| is_relocating || Some(node) == leader).await;
-    let mut status = local_status(admin, ctx);
-    let leaders_report = leader.and_then(|leader| reports.get(&leader));
-    status.repair_blocker = leaders_report.and_then(|report| report.repair_blocker.clone());
-    if is_relocating {
-        let reports = Vec::from_iter(reports.into_values());
-        let unmoved = describe_unmoved_keys(&reports, &describe_drives(admin, &ctx.state));
-        status.eta_seconds = status.eta_seconds.filter(|_| unmoved.is_empty());
-        status.waiting_for.extend(unmoved);
+impl Handler for routes::GetLayoutStatus {
+    async fn handle(self, ctx: &AdminContext) -> Result<LayoutStatus, S3Error> {
+        let admin = &ctx.admin;
+        ctx.report_revision(Subject::Layout);
+        let leader = admin.node.cluster_state.leader().map(NodeId::new);
+        let is_relocating = ctx.state.layout.previous.is_some();
+        let reports = fetch_reports(admin, |node| is_relocating || Some(node) == leader).await;
+        let mut status = local_status(admin, ctx);
+        let leaders_report = leader.and_then(|leader| reports.get(&leader));
+        status.repair_blocker = leaders_report.and_then(|report| report.repair_blocker.clone());
+        if is_relocating {
+            let reports = Vec::from_iter(reports.into_values());
+            let unmoved = describe_unmoved_keys(&reports, &describe_drives(admin, &ctx.state));
+            status.eta_seconds = status.eta_seconds.filter(|_| unmoved.is_empty());
+            status.waiting_for.extend(unmoved);
+        }
+        Ok(status)
     }
-    status
 }
 
 /// Returns the status without the parts that need requests to other nodes.
-pub(super) fn local_status(admin: &ClusterAdmin, ctx: &AdminContext) -> LayoutStatus {
+pub(crate) fn local_status(admin: &ClusterAdmin, ctx: &AdminContext) -> LayoutStatus {
     let (layout, state) = (&ctx.state.layout, &ctx.state);
     let drives = describe_drives(admin, state);
     let total_bytes = admin.node.usage.borrow().total_bytes();
@@ -349,16 +377,15 @@ async fn fetch_reports(
     is_selected: impl Fn(NodeId) -> bool,
 ) -> BTreeMap<NodeId, LayoutReport> {
     let node = &admin.node;
-    let mut calls = Vec::new();
-    let client = &node.admin_client;
-    for peer in client.live_peers().filter(|peer| is_selected(peer.node)) {
-        calls.push(async move {
-            let response = client.call_with_timeout(peer.node, FactsRequest {}, REPORT_TIMEOUT);
-            let facts: NodeFacts = response.await.and_then(from_document).ok()?;
-            Some((peer.node, facts.layout))
-        });
-    }
-    let mut reports = BTreeMap::from_iter(join_all(calls).await.into_iter().flatten());
+    let mut peers = admin.live_peers();
+    peers.retain(|peer| is_selected(*peer));
+    let facts = admin
+        .ask_each::<routes::GetAdvice>(peers, (), REPORT_TIMEOUT)
+        .await;
+    let facts = facts
+        .into_iter()
+        .filter_map(|(peer, facts)| Some((peer, facts.ok()?.layout)));
+    let mut reports = BTreeMap::from_iter(facts);
     reports.insert(node.topology.node_id, node.layout_report.lock().clone());
     reports
 }
@@ -476,7 +503,7 @@ fn list_drive_delays(drives: &Drives, admin: &ClusterAdmin, state: &State) -> Ve
 
 impl ClusterAdmin {
     /// Returns the addresses of the nodes that a restored layout waits for.
-    pub(super) fn unreported_nodes(&self, state: &State) -> Vec<String> {
+    pub(crate) fn unreported_nodes(&self, state: &State) -> Vec<String> {
         let layout = &state.layout;
         if layout.is_confirmed(state.generation) {
             return Vec::new();

@@ -6,76 +6,96 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use admin_api::response::{AdminResponse, json_response};
-use admin_api::{AdminContext, check_credential};
+use admin_types::routes;
 use admin_types::secret::{
-    DepartedNode, NodeSecret, RemainingAccessKey, RemainingCredentials, RotateSecretRequest,
-    SecretPhase, SecretStatus,
+    DepartedNode, NodeSecret, RemainingAccessKey, RemainingCredentials, SecretPhase, SecretStatus,
 };
 use cluster_state::{
     CaPhase, ClusterSecret, Command, Credential, Departure, FormatLevel, KeyMaterial,
     SecretHistory, SecretRotation, SecretVersion, State,
 };
-use futures_util::future::join_all;
 use node_drives::topology::AdoptionStep;
 use node_join::SecretUpdate;
-use proto::admin as pb;
 use s3_types::{ErrorCode, S3Error};
+use serde::{Deserialize, Serialize};
 use server_config::SecretBytes;
-use server_node::secret_report::secret_report;
+use server_node::local_node::LocalNode;
 use types::NodeId;
 
-use super::ClusterAdmin;
+use crate::cluster::ClusterAdmin;
+use crate::cluster::calls::{NodeHandler, PEER_TIMEOUT};
+use crate::context::AdminContext;
+use crate::handler::Handler;
+use crate::iam::users::check_credential;
 
 /// Time limit for a node to store a secret, which includes hashing the root password.
 const STORE_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// The report of each online node, or the reason why there is none.
-type Reports = BTreeMap<NodeId, Result<pb::SecretReport, String>>;
+/// Identifies the cluster secret of a node, without revealing it.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct SecretReport {
+    /// The version of the node's current secret. Zero before the first rotation.
+    version: u64,
+    /// Whether the node takes its secret from `SARSEN_CLUSTER_SECRET`.
+    is_configured: bool,
+    /// The `NodeCa.version` that the node has applied.
+    node_ca: u64,
+}
 
-/// Stores a new secret on all online nodes, and commits the new credentials.
-pub(super) async fn rotate(
-    admin: &ClusterAdmin,
-    ctx: &AdminContext,
-) -> Result<AdminResponse, S3Error> {
-    let request: RotateSecretRequest = ctx.decrypt_json_body().await?;
-    let state = &ctx.state;
-    if state.format_level < FormatLevel::V10 {
-        return Err(S3Error::invalid_request(
-            "The previous release could not read a rotated secret. Update all nodes, then run `sarsen admin update finalize`.",
-        ));
+/// One step of a node towards a new secret.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct StoreSecret {
+    /// An encrypted [`SecretUpdate`].
+    update: Vec<u8>,
+    /// Whether to switch to the secret. Otherwise the node only stores it beside its current one.
+    activate: bool,
+}
+
+/// The report of each online node, or the reason why there is none.
+type Reports = BTreeMap<NodeId, Result<SecretReport, String>>;
+
+impl Handler for routes::RotateSecret {
+    /// Stores a new secret on all online nodes, and commits the new credentials.
+    async fn handle(self, ctx: &AdminContext) -> Result<RemainingCredentials, S3Error> {
+        let admin = &ctx.admin;
+        let request = Self::read_body(ctx).await?;
+        let state = &ctx.state;
+        if state.format_level < FormatLevel::V10 {
+            return Err(S3Error::invalid_request(
+                "The previous release could not read a rotated secret. Update all nodes, then run `sarsen admin update finalize`.",
+            ));
+        }
+        let replaces = state.root.clone().ok_or(ErrorCode::AccessDenied)?;
+        let root = Credential {
+            access_key: replaces.access_key.clone(),
+            secret_key: request.secret_key,
+        };
+        check_credential(&root)?;
+        if state.knows_root_secret_key(&root.secret_key) {
+            return Err(S3Error::invalid_request(
+                "This root password was used before, so a holder of the old cluster secret has it. Choose a new one.",
+            ));
+        }
+        let reports = collect_reports(admin).await;
+        let history = next_history(admin, state, &reports, request.cluster_secret.as_deref())?;
+        let random = || KeyMaterial::generate().map_err(|_| ErrorCode::InternalError);
+        let command = Command::RotateSecret(Box::new(SecretRotation {
+            version: history.version(),
+            root: root.clone(),
+            replaces,
+            ca_seed: random()?,
+            key_seed: random()?,
+            default_key: server_node::keyring::BUILT_IN_KEY.to_owned(),
+        }));
+        check_applies(admin, &command).await?;
+        let nodes = Vec::from_iter(reports.into_keys());
+        let update = SecretUpdate { history, root };
+        for step in [AdoptionStep::Prepare, AdoptionStep::Activate] {
+            distribute(admin, &nodes, &update, step).await?;
+        }
+        ctx.propose(command).await?;
+        Ok(list_remaining(&admin.node.cluster_state.view()))
     }
-    let replaces = state.root.clone().ok_or(ErrorCode::AccessDenied)?;
-    let root = Credential {
-        access_key: replaces.access_key.clone(),
-        secret_key: request.secret_key,
-    };
-    check_credential(&root)?;
-    if state.knows_root_secret_key(&root.secret_key) {
-        return Err(S3Error::invalid_request(
-            "This root password was used before, so a holder of the old cluster secret has it. Choose a new one.",
-        ));
-    }
-    let reports = collect_reports(admin).await;
-    let history = next_history(admin, state, &reports, request.cluster_secret.as_deref())?;
-    let random = || KeyMaterial::generate().map_err(|_| ErrorCode::InternalError);
-    let command = Command::RotateSecret(Box::new(SecretRotation {
-        version: history.version(),
-        root: root.clone(),
-        replaces,
-        ca_seed: random()?,
-        key_seed: random()?,
-        default_key: server_node::keyring::BUILT_IN_KEY.to_owned(),
-    }));
-    check_applies(admin, &command).await?;
-    let mut peers = Vec::from_iter(reports.into_keys());
-    peers.retain(|node| *node != admin.node.topology.node_id);
-    let update = SecretUpdate { history, root };
-    for step in [AdoptionStep::Prepare, AdoptionStep::Activate] {
-        distribute(admin, &peers, &update, step).await?;
-    }
-    ctx.propose(command).await?;
-    json_response(&list_remaining(&admin.node.cluster_state.view()))
 }
 
 fn aborted(message: impl Into<String>) -> S3Error {
@@ -143,26 +163,36 @@ async fn check_applies(admin: &ClusterAdmin, command: &Command) -> Result<(), S3
     applied.map_err(|error| aborted(format!("The rotation was refused: {error}.")))
 }
 
-/// Has this node and `peers` take one step towards the new secret.
+impl NodeHandler for routes::RotateSecret {
+    type Input = StoreSecret;
+    type Output = ();
+
+    async fn execute(input: StoreSecret, node: &LocalNode) -> Result<Self::Output, String> {
+        let update =
+            SecretUpdate::decrypt(&input.update, &node.topology).ok_or("malformed request")?;
+        let step = if input.activate {
+            AdoptionStep::Activate
+        } else {
+            AdoptionStep::Prepare
+        };
+        update.store(&node.topology, step).await
+    }
+}
+
+/// Has `nodes` take one step towards the new secret.
 async fn distribute(
     admin: &ClusterAdmin,
-    peers: &[NodeId],
+    nodes: &[NodeId],
     update: &SecretUpdate,
     step: AdoptionStep,
 ) -> Result<(), S3Error> {
-    let node = &admin.node;
-    let request = &pb::StoreSecretRequest {
-        update: update.encrypt().ok_or(ErrorCode::InternalError)?.into(),
+    let input = StoreSecret {
+        update: update.encrypt().ok_or(ErrorCode::InternalError)?,
         activate: step == AdoptionStep::Activate,
     };
-    let mut calls = Vec::new();
-    let client = &node.admin_client;
-    for &peer in peers {
-        let call = client.call_with_timeout(peer, request.clone(), STORE_TIMEOUT);
-        calls.push(async move { (peer, call.await.map(drop)) });
-    }
-    let (local, mut results) = tokio::join!(update.store(&node.topology, step), join_all(calls));
-    results.push((node.topology.node_id, local));
+    let results = admin
+        .ask_each::<routes::RotateSecret>(nodes.to_vec(), input, STORE_TIMEOUT)
+        .await;
     let describe = |(node, result): (NodeId, Result<(), String>)| {
         Some(format!("{}: {}", admin.address(node), result.err()?))
     };
@@ -197,18 +227,34 @@ fn list_remaining(state: &State) -> RemainingCredentials {
     }
 }
 
+impl NodeHandler for routes::GetSecretStatus {
+    type Input = ();
+    type Output = SecretReport;
+
+    async fn execute((): (), node: &LocalNode) -> Result<Self::Output, String> {
+        Ok(SecretReport {
+            version: node.topology.cipher.history().version().0,
+            is_configured: node.topology.is_secret_configured(),
+            node_ca: node.node_ca.applied_version().0,
+        })
+    }
+}
+
 async fn collect_reports(admin: &ClusterAdmin) -> Reports {
-    let mut reports = Reports::from_iter(admin.broadcast(pb::SecretReportRequest {}).await);
+    let mut reports = admin
+        .ask_each::<routes::GetSecretStatus>(admin.live_node_ids(), (), PEER_TIMEOUT)
+        .await;
     // Gossip still lists a node that has just been removed, which must not get the new secret.
-    let members = admin.node.topology.nodes();
+    let (own, members) = (admin.node.topology.node_id, admin.node.topology.nodes());
     let state = admin.node.cluster_state.view();
-    reports.retain(|node, _| members.contains(node) && !state.is_node_removed(node.as_u64()));
-    reports.insert(admin.node.topology.node_id, Ok(secret_report(&admin.node)));
+    reports.retain(|node, _| {
+        *node == own || members.contains(node) && !state.is_node_removed(node.as_u64())
+    });
     reports
 }
 
 /// Returns the progress of a node. One that does not respond may lack the secret.
-fn phase_of(report: &Result<pb::SecretReport, String>, state: &State) -> SecretPhase {
+fn phase_of(report: &Result<SecretReport, String>, state: &State) -> SecretPhase {
     let Ok(report) = report else {
         return SecretPhase::Rotating;
     };
@@ -223,40 +269,40 @@ fn phase_of(report: &Result<pb::SecretReport, String>, state: &State) -> SecretP
     }
 }
 
-/// Reports which nodes have the secret of the cluster state.
-pub(super) async fn status(
-    admin: &ClusterAdmin,
-    _: &AdminContext,
-) -> Result<AdminResponse, S3Error> {
-    let reports = collect_reports(admin).await;
-    let state = admin.node.cluster_state.view();
-    let describe = |(node, address)| {
-        let report = reports.get(&node);
-        NodeSecret {
-            address,
-            phase: report.map(|report| phase_of(report, &state)),
-            is_configured: matches!(report, Some(Ok(report)) if report.is_configured),
-        }
-    };
-    let nodes = Vec::from_iter(admin.addresses().into_iter().map(describe));
-    let any_node_is = |phase| nodes.iter().any(|node| node.phase == Some(phase));
-    let phase = if state.secret.has_older_credentials || any_node_is(SecretPhase::Unfinished) {
-        SecretPhase::Unfinished
-    } else if any_node_is(SecretPhase::Rotating) {
-        SecretPhase::Rotating
-    } else {
-        SecretPhase::Complete
-    };
-    json_response(&SecretStatus {
-        generation: state.secret.generation,
-        phase,
-        nodes,
-        departed_nodes: departed_nodes(admin, &state),
-    })
+impl Handler for routes::GetSecretStatus {
+    /// Reports which nodes have the secret of the cluster state.
+    async fn handle(self, ctx: &AdminContext) -> Result<SecretStatus, S3Error> {
+        let admin = &ctx.admin;
+        let reports = collect_reports(admin).await;
+        let state = admin.node.cluster_state.view();
+        let describe = |(node, address)| {
+            let report = reports.get(&node);
+            NodeSecret {
+                address,
+                phase: report.map(|report| phase_of(report, &state)),
+                is_configured: matches!(report, Some(Ok(report)) if report.is_configured),
+            }
+        };
+        let nodes = Vec::from_iter(admin.addresses().into_iter().map(describe));
+        let any_node_is = |phase| nodes.iter().any(|node| node.phase == Some(phase));
+        let phase = if state.secret.has_older_credentials || any_node_is(SecretPhase::Unfinished) {
+            SecretPhase::Unfinished
+        } else if any_node_is(SecretPhase::Rotating) {
+            SecretPhase::Rotating
+        } else {
+            SecretPhase::Complete
+        };
+        Ok(SecretStatus {
+            generation: state.secret.generation,
+            phase,
+            nodes,
+            departed_nodes: departed_nodes(admin, &state),
+        })
+    }
 }
 
 /// Returns the nodes that have left the cluster with the current secret.
-pub(super) fn departed_nodes(admin: &ClusterAdmin, state: &State) -> Vec<DepartedNode> {
+pub(crate) fn departed_nodes(admin: &ClusterAdmin, state: &State) -> Vec<DepartedNode> {
     let describe = |(node, departure)| {
         let address = admin.node.topology.last_address(NodeId::new(node));
         let reason = match departure {

@@ -1,56 +1,61 @@
 //! Server, storage and usage information in MinIO's response formats.
 
+mod advice;
+mod fault_map;
+mod health_info;
+mod history;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use admin_api::response::{AdminResponse, format_time, json_response};
-use admin_api::{AdminContext, cached_kms_status, describe_account};
-use admin_types::buckets::{BucketQuota, QuotaUsage};
 use admin_types::events::TargetStatus;
 use admin_types::info::{
-    BucketUsageInfo, Count, CountedUsage, DataUsage, DriveInfo, ErasureLayout, ErasureSummary,
-    NodeInfo, NodeReport, ObjectCounts, ServerInfo, ServiceStatus, Services, SetCapacity, Size,
-    StatusById, StorageInfo,
+    BucketUsageInfo, Count, CountedUsage, DataUsage, DriveInfo, ErasureSummary, NodeInfo,
+    NodeReport, ObjectCounts, ServerInfo, ServiceStatus, Services, SetCapacity, Size, StatusById,
+    StorageInfo,
 };
+use admin_types::routes;
 use cluster_state::State;
 use node_drives::sharing::drives_per_disk;
-use placement::StorageClasses;
-use s3_types::{ErrorCode, S3Error};
+use s3_types::S3Error;
 use server_node::bucket_usage::UsageSnapshot;
 use tokio::time::timeout;
 use types::{BucketUsage, NodeId};
 
-use super::ClusterAdmin;
-use super::advisor::report_for_caller;
-use super::status::{Drive, DriveState, Node};
+use self::advice::report_for_caller;
+use crate::cluster::ClusterAdmin;
+use crate::cluster::status::{Drive, DriveState, Node};
+use crate::context::AdminContext;
+use crate::handler::Handler;
+use crate::kms::master_keys::cached_kms_status;
+use crate::response::format_time;
 
 /// Timeout of the LDAP probe. It is short because server info is needed most when a dependency
 /// hangs.
 const LDAP_PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Returns the server info for `mc admin info`.
-pub(super) async fn info(
-    admin: &ClusterAdmin,
-    ctx: &AdminContext,
-) -> Result<AdminResponse, S3Error> {
-    let targets_and_facts = async {
-        (
-            admin.node.event_targets().await,
-            admin.facts_for_caller().await,
-        )
-    };
-    let (mut info, (targets, facts)) = tokio::join!(server_info(admin, ctx), targets_and_facts);
-    // The requests for the facts may have found a node to be down.
-    set_drive_states(&mut info, admin);
-    info.fault_tolerance = Some(admin.node.assess().tolerance);
-    info.drives_per_disk = Some(drives_per_disk(
-        &admin.node.layout_view().rows,
-        &admin.node.drive_reports(),
-    ));
-    info.advisor = Some(report_for_caller(facts, &info.services.ldap, ctx));
-    add_event_targets(&mut info, targets);
-    info.available_version = admin.updater.available_version().await;
-    json_response(&info)
+impl Handler for routes::GetServerInfo {
+    async fn handle(self, ctx: &AdminContext) -> Result<ServerInfo, S3Error> {
+        let admin = &ctx.admin;
+        let targets_and_facts = async {
+            (
+                admin.node.event_targets().await,
+                admin.facts_for_caller().await,
+            )
+        };
+        let (mut info, (targets, facts)) = tokio::join!(server_info(admin, ctx), targets_and_facts);
+        // The requests for the facts may have found a node to be down.
+        set_drive_states(&mut info, admin);
+        info.fault_tolerance = Some(admin.node.assess().tolerance);
+        info.drives_per_disk = Some(drives_per_disk(
+            &admin.node.layout_view().rows,
+            &admin.node.drive_reports(),
+        ));
+        info.advisor = Some(report_for_caller(facts, &info.services.ldap, ctx));
+        add_event_targets(&mut info, targets);
+        info.available_version = admin.updater.available_version().await;
+        Ok(info)
+    }
 }
 
 /// Adds the enabled notification targets.
@@ -69,7 +74,7 @@ fn add_event_targets(info: &mut ServerInfo, targets: Vec<TargetStatus>) {
 }
 
 /// Builds the part of the server info that the health report also includes.
-pub(super) async fn server_info(admin: &ClusterAdmin, ctx: &AdminContext) -> ServerInfo {
+pub(crate) async fn server_info(admin: &ClusterAdmin, ctx: &AdminContext) -> ServerInfo {
     let snapshot = admin.usage().await;
     let total = snapshot.map(|snapshot| total_usage(&snapshot, &ctx.state));
     let count = |count| Count { count };
@@ -92,8 +97,8 @@ pub(super) async fn server_info(admin: &ClusterAdmin, ctx: &AdminContext) -> Ser
 fn set_drive_states(info: &mut ServerInfo, admin: &ClusterAdmin) {
     let (nodes, addresses) = (admin.nodes(), admin.addresses());
     let drives = || nodes.iter().flat_map(|node| &node.drives);
-    let online_disks = drives().filter(|drive| is_online(drive)).count();
-    let layout = backend(&nodes, admin);
+    let online_disks = drives().filter(|drive| drive.is_online()).count();
+    let layout = admin.erasure_layout(&nodes);
     info.backend = ErasureSummary {
         backend_type: "Erasure".to_owned(),
         online_disks,
@@ -112,7 +117,7 @@ fn state_label(is_online: bool) -> String {
 }
 
 /// Checks the LDAP server, if one is configured.
-pub(super) async fn probe_ldap(ctx: &AdminContext) -> ServiceStatus {
+pub(crate) async fn probe_ldap(ctx: &AdminContext) -> ServiceStatus {
     let Some(provider) = &ctx.ldap else {
         return ServiceStatus::default();
     };
@@ -174,11 +179,7 @@ fn node_info(node: &Node, addresses: &BTreeMap<NodeId, String>) -> NodeInfo {
     }
 }
 
-fn is_online(drive: &Drive) -> bool {
-    matches!(drive.state, DriveState::Healthy | DriveState::Healing)
-}
-
-pub(super) fn drive_info(drive: &Drive) -> DriveInfo {
+pub(crate) fn drive_info(drive: &Drive) -> DriveInfo {
     let state = match drive.state {
         DriveState::Healthy | DriveState::Healing => "ok",
         DriveState::ReadOnly => "faulty",
@@ -215,43 +216,15 @@ fn capacity_by_set<'a>(drives: impl Iterator<Item = &'a Drive>) -> BTreeMap<usiz
     sets
 }
 
-/// Returns the status of every drive.
-pub(super) fn storage_info(
-    admin: &ClusterAdmin,
-    _: &AdminContext,
-) -> Result<AdminResponse, S3Error> {
-    let nodes = admin.nodes();
-    let drives = nodes.iter().flat_map(|node| &node.drives);
-    json_response(&StorageInfo {
-        disks: drives.map(drive_info).collect(),
-        backend: backend(&nodes, admin),
-    })
-}
-
-/// Describes the erasure coding layout, for storage info and account info.
-fn backend(nodes: &[Node], admin: &ClusterAdmin) -> ErasureLayout {
-    let count = |online: bool| {
-        let is_counted = |drive: &&Drive| is_online(drive) == online;
-        let drives = |node: &Node| node.drives.iter().filter(is_counted).count();
-        nodes
-            .iter()
-            .map(|node| (node.address.clone(), drives(node)))
-            .collect()
-    };
-    let StorageClasses { standard, reduced } = admin.node.store.classes();
-    let drives = nodes.iter().flat_map(|node| &node.drives);
-    ErasureLayout {
-        kind: 2,
-        online_disks: count(true),
-        offline_disks: count(false),
-        standard_data: vec![standard.data()],
-        standard_parities: vec![standard.parity()],
-        standard_parity: standard.parity(),
-        reduced_data: vec![reduced.data()],
-        reduced_parities: vec![reduced.parity()],
-        reduced_parity: reduced.parity(),
-        total_sets: vec![drives.map(|drive| drive.set + 1).max().unwrap_or(0)],
-        drives_per_set: vec![standard.drives()],
+impl Handler for routes::GetStorageInfo {
+    async fn handle(self, ctx: &AdminContext) -> Result<StorageInfo, S3Error> {
+        let admin = &ctx.admin;
+        let nodes = admin.nodes();
+        let drives = nodes.iter().flat_map(|node| &node.drives);
+        Ok(StorageInfo {
+            disks: drives.map(drive_info).collect(),
+            backend: admin.erasure_layout(&nodes),
+        })
     }
 }
 
@@ -265,23 +238,22 @@ fn total_usage(snapshot: &UsageSnapshot, state: &State) -> BucketUsage {
     total
 }
 
-/// Returns the usage of each bucket and the total capacity.
-pub(super) async fn data_usage(
-    admin: &ClusterAdmin,
-    ctx: &AdminContext,
-) -> Result<AdminResponse, S3Error> {
-    let snapshot = admin.usage().await;
-    let nodes = admin.nodes();
-    let drives = nodes.iter().flat_map(|node| &node.drives);
-    let spaces = drives.filter_map(|drive| drive.space);
-    let (total, free) = spaces.fold((0, 0), |sum, space| (sum.0 + space.0, sum.1 + space.1));
-    json_response(&DataUsage {
-        buckets_count: ctx.state.buckets.len(),
-        counted: snapshot.map(|snapshot| counted_usage(&snapshot, &ctx.state)),
-        capacity: total,
-        free_capacity: free,
-        used_capacity: total - free,
-    })
+impl Handler for routes::GetDataUsage {
+    async fn handle(self, ctx: &AdminContext) -> Result<DataUsage, S3Error> {
+        let admin = &ctx.admin;
+        let snapshot = admin.usage().await;
+        let nodes = admin.nodes();
+        let drives = nodes.iter().flat_map(|node| &node.drives);
+        let spaces = drives.filter_map(|drive| drive.space);
+        let (total, free) = spaces.fold((0, 0), |sum, space| (sum.0 + space.0, sum.1 + space.1));
+        Ok(DataUsage {
+            buckets_count: ctx.state.buckets.len(),
+            counted: snapshot.map(|snapshot| counted_usage(&snapshot, &ctx.state)),
+            capacity: total,
+            free_capacity: free,
+            used_capacity: total - free,
+        })
+    }
 }
 
 fn counted_usage(snapshot: &UsageSnapshot, state: &State) -> CountedUsage {
@@ -309,36 +281,4 @@ fn counted_usage(snapshot: &UsageSnapshot, state: &State) -> CountedUsage {
         }
     }
     counted
-}
-
-/// Returns a quota. Its usage is optional, because the cost grows with the number of buckets.
-pub(super) async fn bucket_quota(
-    name: &str,
-    with_usage: bool,
-    admin: &ClusterAdmin,
-    ctx: &AdminContext,
-) -> Result<AdminResponse, S3Error> {
-    let bucket = ctx.state.buckets.get(name).ok_or(ErrorCode::NoSuchBucket)?;
-    let mut quota = BucketQuota::new(bucket.quota);
-    quota.objects = Some(bucket.object_quota.unwrap_or(0));
-    if with_usage && let Some(snapshot) = admin.usage().await {
-        quota.used = snapshot
-            .buckets()
-            .get(&bucket.id())
-            .map(|usage| QuotaUsage {
-                size: usage.charged.bytes,
-                objects: usage.charged.objects,
-            });
-    }
-    json_response(&quota)
-}
-
-/// Returns the caller's policy, and the buckets that the caller can access.
-pub(super) async fn account_info(
-    admin: &ClusterAdmin,
-    ctx: &AdminContext,
-) -> Result<AdminResponse, S3Error> {
-    let usage = admin.usage().await.unwrap_or_default().buckets();
-    let layout = backend(&admin.nodes(), admin);
-    json_response(&describe_account(&usage, layout, ctx).await?)
 }

@@ -2,7 +2,6 @@
 
 use std::sync::Arc;
 
-use admin_api::encode_form;
 use auth::{AccessKey, PayloadHash, SecretKey, Signer, url_encode};
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HOST, USER_AGENT};
@@ -14,6 +13,7 @@ use s3_types::{Element, ErrorCode, S3Error};
 use serde::{Deserialize, Serialize};
 use server_http::listen::Caller;
 use sha2::{Digest, Sha256};
+use sts::encode_form;
 use types::BucketName;
 
 use crate::backend::Backend;

@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use admin_api::OidcProvider;
 use futures_util::future::BoxFuture;
 use http::{HeaderValue, Request};
 use iam::IncomingBody;
 use server_http::listen::Caller;
+use sts::OidcProvider;
 use zeroize::Zeroizing;
 
 use crate::response::ConsoleResponse;

@@ -4,7 +4,6 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicU32;
 use std::time::Duration;
 
-use admin_api::LoginThrottle;
 use http::header::{ACCEPT, HOST};
 use http::request::Parts;
 use http::uri::Authority;
@@ -17,6 +16,7 @@ use server_config::{ConsoleConfig, TrustedProxies};
 use server_http::console_counters::ConsoleCounters;
 use server_http::counters::Metrics;
 use server_http::listen::{Caller, Scheme};
+use sts::LoginThrottle;
 use tokio::time::timeout;
 
 use crate::api_client::{ApiClient, Credentials};

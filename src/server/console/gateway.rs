@@ -1,10 +1,10 @@
 //! Forwards the page's S3 and admin calls. Only listed headers pass, in both directions.
 
-use admin_api::encode_form;
 use auth::url_decode;
 use http::header::CACHE_CONTROL;
 use http::{HeaderMap, Method};
 use iam::IncomingBody;
+use sts::encode_form;
 
 use crate::api_client::{ApiClient, ApiRequest, Credentials, request_info};
 use crate::context::RequestContext;

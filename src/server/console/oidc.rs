@@ -2,7 +2,6 @@
 
 use std::io;
 
-use admin_api::{AuthorizationRequest, OidcProvider};
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use iam::IncomingBody;
@@ -10,6 +9,7 @@ use s3_types::{ErrorCode, S3Error};
 use serde::{Deserialize, Serialize};
 use serde_json::json;
 use server_http::console_counters::AuthResult;
+use sts::{AuthorizationRequest, OidcProvider};
 
 use crate::backend::ApiSettings;
 use crate::context::{RequestContext, read_json};

@@ -8,8 +8,19 @@ use std::time::{Duration, Instant};
 use parking_lot::Mutex;
 use procfs::process::{Process, Stat};
 use procfs::ticks_per_second;
-use proto::node_control::ProfileRequest;
+use serde::{Deserialize, Serialize};
 use tokio::time::sleep;
+
+/// Controls the profiler of a node.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum ProfileRequest {
+    /// Profiles for the given duration.
+    Timed(Duration),
+    /// Starts profiling. Clients from before 2022 start and stop it separately.
+    Start,
+    /// Stops profiling and returns the profile.
+    Stop,
+}
 
 /// A node's text reports by profile type. They are cheap, so all are returned regardless of the
 /// requested types.

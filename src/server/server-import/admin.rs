@@ -1,45 +1,51 @@
 //! `admin import`: describes the import, and records the operator's decisions.
 
-use admin_api::response::{AdminResponse, empty_response, json_response};
-use admin_api::{AdminContext, ImportOp, invalid_argument};
 use admin_types::import::{ImportOptions, ImportPhase, ImportStatus};
-use cluster_state::{Command, ImportRecord};
-use s3_types::S3Error;
+use cluster_state::ImportRecord;
 use server_host::clock_ms;
+use server_node::import::ImportDecision;
 
 use crate::importer::Importer;
 use crate::peers::{Detail, Reports, changed_drives, highest};
 use crate::progress::format_time;
 
 impl Importer {
-    pub(crate) async fn handle_admin(
+    /// Completes the phase of `record`, and returns the status and the reports that it is based on.
+    pub(crate) async fn observe(
         &self,
-        op: ImportOp,
-        ctx: &AdminContext,
-    ) -> Result<AdminResponse, S3Error> {
-        let mut record = ImportRecord::clone(&ctx.state.import);
+        record: &mut ImportRecord,
+        detail: Detail,
+    ) -> (ImportStatus, Reports) {
         if record.phase == ImportPhase::None {
             record.phase = self.phase();
         }
-        let reports = match (record.phase, &op) {
-            (ImportPhase::None | ImportPhase::Freed, _) => Reports::new(),
-            (_, ImportOp::Free(_)) => self.reports(Detail::AllWrites).await,
-            _ => self.reports(Detail::Writes).await,
+        let reports = match record.phase {
+            ImportPhase::None | ImportPhase::Freed => Reports::new(),
+            _ => self.reports(detail).await,
         };
-        let status = describe(&record, &reports);
-        let decided = match op {
-            ImportOp::Status => return json_response(&status),
+        (describe(record, &reports), reports)
+    }
+
+    pub(crate) async fn apply_decision(
+        &self,
+        mut record: ImportRecord,
+        decision: ImportDecision,
+    ) -> Result<ImportRecord, String> {
+        let detail = match decision {
+            ImportDecision::Free(_) => Detail::AllWrites,
+            _ => Detail::Writes,
+        };
+        let (status, reports) = self.observe(&mut record, detail).await;
+        match decision {
             _ if record.phase == ImportPhase::None => {
                 Err("this deployment was not started on MinIO's drives".to_owned())
             }
-            ImportOp::Accept(id) => self.accept(&mut record, &status, &reports, &id),
-            ImportOp::Repeat(options) => self.repeat(&mut record, &status, &reports, options),
-            ImportOp::Free(id) => self.free(&mut record, &status, &reports, &id),
-        };
-        decided.map_err(invalid_argument)?;
+            ImportDecision::Accept(id) => self.accept(&mut record, &status, &reports, &id),
+            ImportDecision::Repeat(options) => self.repeat(&mut record, &status, &reports, options),
+            ImportDecision::Free(id) => self.free(&mut record, &status, &reports, &id),
+        }?;
         record.revision += 1;
-        ctx.propose(Command::SetImport(Box::new(record))).await?;
-        Ok(empty_response())
+        Ok(record)
     }
 
     fn accept(

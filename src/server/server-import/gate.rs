@@ -4,6 +4,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use admin_types::import::ImportPhase;
+use admin_types::routes::{self, Property};
 use bytes::Bytes;
 use http::{Request, Response};
 use http_body_util::{Either, Full};
@@ -20,27 +21,6 @@ pub const IMPORT_CALLER: Caller = Caller {
     scheme: Scheme::Https,
     is_tls13: true,
 };
-
-/// The admin routes that an operator needs to watch an import, and to remove its obstacles. None of
-/// them reads or changes objects, buckets or identities. A final slash stands for a group.
-const OPEN_ADMIN_ROUTES: [&str; 16] = [
-    "advisor",
-    "config",
-    "del-config-kv",
-    "fault-tolerance",
-    "get-config-kv",
-    "help-config-kv",
-    "import/",
-    "info",
-    "jobs",
-    "layout/",
-    "log",
-    "service",
-    "set-config-kv",
-    "storageinfo",
-    "trace",
-    "update/status",
-];
 
 /// Responds like a starting node until the import admits clients.
 pub struct ImportGate<S> {
@@ -74,12 +54,10 @@ impl<S> ImportGate<S> {
 }
 
 fn is_open(request: &Request<IncomingBody>) -> bool {
-    let path = request.uri().path();
-    let Some(route) = path.strip_prefix("/minio/admin/v3/") else {
-        return path.starts_with("/minio/kms/") || is_metrics_request(request.method(), path);
-    };
-    let matches = |open: &&str| route == *open || open.ends_with('/') && route.starts_with(open);
-    OPEN_ADMIN_ROUTES.iter().any(matches)
+    let (method, path) = (request.method(), request.uri().path());
+    routes::find(method.as_str(), path).is_some_and(|route| route.has(Property::DuringImport))
+        || path.starts_with("/minio/kms/")
+        || is_metrics_request(method, path)
 }
 
 impl<S: Service> Service for ImportGate<S> {

@@ -5,20 +5,17 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use admin_api::response::AdminResponse;
-use admin_api::{AdminContext, Deployment, ImportOp};
 use admin_types::import::{ImportList, ImportPhase, ImportStatus};
 use admin_types::jobs::JobKind;
 use bytes::Bytes;
-use cluster_state::{FormatLevel, State};
+use cluster_state::{FormatLevel, ImportRecord, State};
 use futures_util::future::BoxFuture;
 use minio_drives::{DriveFiles, LocalDrive, SARSEN_DIR};
 use node_drives::drive_handle::{DriveHandle, is_online};
 use parking_lot::Mutex;
 use s3_client::InMemoryConnector;
-use s3_types::S3Error;
 use server_config::Config;
-use server_node::import::DriveImport;
+use server_node::import::{DriveImport, ImportDecision};
 use server_node::local_node::LocalNode;
 use tokio::time::{sleep, timeout};
 use types::NodeId;
@@ -38,7 +35,6 @@ const IDLE_INTERVAL: Duration = Duration::from_secs(5);
 pub struct Importer {
     pub(crate) node: Arc<LocalNode>,
     pub(crate) config: Config,
-    pub(crate) admin: Arc<dyn Deployment>,
     /// Leads to this node's APIs, as [`IMPORT_CALLER`](crate::IMPORT_CALLER).
     pub(crate) connector: InMemoryConnector,
     /// The arguments of this node that stand for the data directory inside them.
@@ -95,14 +91,12 @@ impl Importer {
     pub fn new(
         config: &Config,
         node: &Arc<LocalNode>,
-        admin: Arc<dyn Deployment>,
         connector: InMemoryConnector,
         nested_arguments: Vec<PathBuf>,
     ) -> Arc<Self> {
         let importer = Arc::new(Self {
             node: Arc::clone(node),
             config: config.clone(),
-            admin,
             connector,
             may_begin: !nested_arguments.is_empty() && is_unused(&node.cluster_state.view()),
             nested_arguments,
@@ -463,12 +457,16 @@ impl DriveImport for Importer {
         }
     }
 
-    fn handle<'a>(
-        &'a self,
-        op: ImportOp,
-        ctx: &'a AdminContext,
-    ) -> BoxFuture<'a, Result<AdminResponse, S3Error>> {
-        Box::pin(self.handle_admin(op, ctx))
+    fn status(&self, mut record: ImportRecord) -> BoxFuture<'_, ImportStatus> {
+        Box::pin(async move { self.observe(&mut record, Detail::Writes).await.0 })
+    }
+
+    fn decide(
+        &self,
+        record: ImportRecord,
+        decision: ImportDecision,
+    ) -> BoxFuture<'_, Result<ImportRecord, String>> {
+        Box::pin(self.apply_decision(record, decision))
     }
 
     fn serve_peer(&self, request: Bytes) -> BoxFuture<'_, Result<Bytes, String>> {

@@ -98,7 +98,7 @@ impl Importer {
         );
         let mut settings = settings.clone();
         settings.set(&line).map_err(|error| error.to_string())?;
-        match self.admin.validate_settings(&settings) {
+        match self.node.validate_settings(&self.config, &settings) {
             Ok(()) => Ok(settings),
             Err(reason) => Err(settings.replace_env_names(&reason)),
         }

@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use admin_api::{HealJobError, HealReport, HealRequest, HealScope, HealState, HealedKey};
 use admin_types::jobs::JobKind;
 use cluster_state::ClusterState;
 use futures_util::future::BoxFuture;
@@ -19,6 +18,8 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, timeout};
+
+use crate::heal_request::{HealJobError, HealReport, HealRequest, HealScope, HealState, HealedKey};
 
 /// Results buffered for the client. The job pauses while the buffer is full.
 const PENDING_RESULTS_MAX: usize = 1_000;

@@ -1,47 +1,9 @@
 //! Requests and reports of manual heal jobs.
 
-use proto::{admin as pb, convert_oneof, convert_struct};
-use s3_types::{Query, S3Error, decode_path};
 use serde::{Deserialize, Serialize};
 
-/// A heal operation as parsed from the path and query.
-#[derive(Debug, PartialEq, Eq)]
-pub enum HealOp {
-    /// Starts a job. The body has its options.
-    Start {
-        /// The objects to heal.
-        scope: HealScope,
-        /// Whether to replace a job that is already running.
-        force: bool,
-    },
-    /// Polls the job with this token.
-    Status(String),
-    /// Stops the job with this scope.
-    Stop(HealScope),
-}
-
-/// Parses a heal request. `path` is a bucket, optionally followed by a key prefix.
-pub(super) fn parse_heal(path: &str, query: &Query) -> Result<HealOp, S3Error> {
-    let path = decode_path(path)?;
-    let (bucket, prefix) = path.split_once('/').unwrap_or((&path, ""));
-    let scope = HealScope {
-        bucket: Some(bucket.to_owned()).filter(|bucket| !bucket.is_empty()),
-        prefix: prefix.to_owned(),
-    };
-    let is_set = |name| query.value(name) == Some("true");
-    let token = query.value("clientToken").filter(|token| !token.is_empty());
-    Ok(match token {
-        _ if is_set("forceStop") => HealOp::Stop(scope),
-        Some(token) => HealOp::Status(token.to_owned()),
-        None => HealOp::Start {
-            scope,
-            force: is_set("forceStart"),
-        },
-    })
-}
-
 /// The objects that a heal job covers.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct HealScope {
     /// The bucket, or `None` for all buckets.
     pub bucket: Option<String>,
@@ -50,7 +12,7 @@ pub struct HealScope {
 }
 
 /// A request to start, poll or stop a heal job.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub enum HealRequest {
     /// Starts a job.
     Start {
@@ -121,11 +83,3 @@ pub enum HealJobError {
     /// There is no such bucket.
     NoSuchBucket,
 }
-
-convert_struct!(HealScope => pb::HealScope { bucket, prefix });
-convert_oneof!(HealRequest => pb::HealRequest, pb::heal_request::Kind {
-    Start { scope, include_objects, deep, dry_run, force } =>
-        Start(pb::StartHeal { scope, include_objects, deep, dry_run, force }),
-    Status(token) => Status(token),
-    Stop(scope) => Stop(scope),
-});

@@ -1,24 +1,35 @@
 //! The interface to the import of MinIO's drives, which `server-import` implements.
 
-use admin_api::response::AdminResponse;
-use admin_api::{AdminContext, ImportOp};
-use admin_types::import::{ImportPhase, ImportStatus};
+use admin_types::import::{ImportOptions, ImportPhase, ImportStatus};
 use bytes::Bytes;
+use cluster_state::ImportRecord;
 use futures_util::future::BoxFuture;
 use metrics_page::{Page, Scope, labels};
-use s3_types::S3Error;
+
+/// An operator's decision about the import.
+pub enum ImportDecision {
+    /// Accepts the list with this ID.
+    Accept(String),
+    /// Starts another pass.
+    Repeat(ImportOptions),
+    /// Deletes MinIO's files, including those of the list with this ID, if it is not empty.
+    Free(String),
+}
 
 /// This node's part in the import.
 pub trait DriveImport: Send + Sync {
     /// Returns what this node knows, without the entries of the lists. Does no I/O.
     fn summary(&self) -> ImportStatus;
 
-    /// Executes an authorized admin request.
-    fn handle<'a>(
-        &'a self,
-        op: ImportOp,
-        ctx: &'a AdminContext,
-    ) -> BoxFuture<'a, Result<AdminResponse, S3Error>>;
+    /// Describes the import, from its record in the cluster state and the reports of all nodes.
+    fn status(&self, record: ImportRecord) -> BoxFuture<'_, ImportStatus>;
+
+    /// Returns the record that results from an operator's decision, or why that is refused.
+    fn decide(
+        &self,
+        record: ImportRecord,
+        decision: ImportDecision,
+    ) -> BoxFuture<'_, Result<ImportRecord, String>>;
 
     /// Executes the request of another node. An error is a one-line message.
     fn serve_peer(&self, request: Bytes) -> BoxFuture<'_, Result<Bytes, String>>;

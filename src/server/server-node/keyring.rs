@@ -45,9 +45,8 @@ pub fn open_keyring<'a>(
     })
 }
 
-/// Spawns the key source health check, the re-wrap worker and job notifications.
+/// Spawns the key source health check and the re-wrap worker.
 pub fn spawn_key_tasks(
-    config: &Config,
     started: &StartedNode,
     keyring: &Arc<Keyring>,
     runner: &Arc<JobRunner>,
@@ -73,10 +72,6 @@ pub fn spawn_key_tasks(
         runner: Arc::clone(runner),
     };
     tasks.spawn("re-wrap", rewrapper.run());
-    let ca_certs = config.webhooks.ca_paths.clone();
-    let tls = move || client_config(&ca_certs);
-    let notify = admin_api::notify_finished_jobs(Arc::clone(cluster_state), tls);
-    tasks.spawn("key job notifications", notify);
 }
 
 /// Builds a keyring in which all configured sources decrypt and one generates new keys.

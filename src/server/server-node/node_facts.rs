@@ -213,7 +213,7 @@ impl LocalNode {
                     .ignored_acls
                     .buckets(&self.cluster_state.view(), self.cluster_state.now()),
                 unconfirmed_parity: unconfirmed_settings(self.topology.parity, self.store.parity()),
-                has_unfinished_rotation: crate::secret_report::is_unfinished(self),
+                has_unfinished_rotation: has_unfinished_rotation(self),
                 has_root_mismatch: mismatch_reason(self, &self.cluster_state.view()).is_some(),
             }
         })
@@ -265,4 +265,10 @@ fn replication_facts(mut targets: Vec<TargetReport>) -> ReplicationFacts {
             .map(|target| (bucket(target), target.stats.lag_seconds))
             .collect(),
     }
+}
+
+/// Whether this node's secret is newer than the credentials that it should have come with.
+fn has_unfinished_rotation(node: &LocalNode) -> bool {
+    let secret = &node.cluster_state.view().secret;
+    secret.has_older_credentials || node.topology.cipher.history().version() > secret.version
 }

@@ -8,7 +8,6 @@ use auth::Session;
 use futures_util::future::{BoxFuture, join_all};
 use membership::Member;
 use node_drives::drive_handle::{DriveHandle, is_online};
-use proto::admin::LockedKey;
 use server_host::metrics::{HostDriveMetrics, HostMetrics};
 use server_host::{device_counters, host_metrics};
 
@@ -16,18 +15,6 @@ use crate::bucket_usage::UsageSnapshot;
 use crate::local_node::LocalNode;
 
 impl LocalNode {
-    /// Returns the keys with writes in progress on this node.
-    pub fn locked_keys(&self) -> Vec<LockedKey> {
-        let locked = self.store.locked_keys().into_iter();
-        locked
-            .map(|(bucket, key, since)| LockedKey {
-                bucket: bucket.as_u64(),
-                key: key.as_str().to_owned(),
-                held_ms: u64::try_from(since.as_millis()).unwrap_or(u64::MAX),
-            })
-            .collect()
-    }
-
     /// Returns the newest usage snapshot of any node. A former leader may have a newer one than the
     /// current leader.
     pub fn newest_usage(&self) -> BoxFuture<'_, UsageSnapshot> {

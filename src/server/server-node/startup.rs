@@ -5,7 +5,6 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 
-use admin_api::TraceKind;
 use cluster_state::ClusterState;
 use crypto::VersionMac;
 use drive::AUDIT_QUEUES;
@@ -34,6 +33,7 @@ use server_telemetry::node_context::NodeContext;
 use server_telemetry::request_log::audit::Audit;
 use server_telemetry::request_log::{AuthFailures, RequestSinks};
 use server_telemetry::storage_trace::{TraceChannel, TraceEvent, heal_observer};
+use server_telemetry::stream_request::TraceKind;
 use store::{Store, StoreServices};
 
 use crate::node_admin_client::NodeAdminClient;

@@ -19,3 +19,4 @@ pub mod router;
 pub mod self_check;
 pub mod startup_gate;
 pub mod storage_trace;
+pub mod stream_request;

@@ -5,7 +5,6 @@ use std::fmt::{self, Write};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use admin_api::TraceKind;
 use admin_types::diagnostics::LogEntry;
 use iam::span_request_id;
 use parking_lot::Mutex;
@@ -22,6 +21,7 @@ use crate::broadcast::{Broadcaster, Subscription};
 use crate::log_writer::LogWriter;
 use crate::node_context::NodeContext;
 use crate::storage_trace::TraceEvent;
+use crate::stream_request::TraceKind;
 
 /// The number of recent lines retained for new subscribers.
 const CAPACITY: usize = 1000;
@@ -94,7 +94,7 @@ impl LogBuffer {
 
 /// Maps log targets (module paths) to trace kinds. The first matching prefix wins. The last two
 /// cover all `server-*` and `node-*` crates.
-const TRACE_KINDS: [(&str, Option<TraceKind>); 11] = [
+const TRACE_KINDS: [(&str, Option<TraceKind>); 13] = [
     ("kms", Some(TraceKind::Kms)),
     ("maintenance::rewrap", Some(TraceKind::Kms)),
     ("maintenance::relocation", Some(TraceKind::Rebalance)),
@@ -104,6 +104,8 @@ const TRACE_KINDS: [(&str, Option<TraceKind>); 11] = [
     ("node_drives::activation", Some(TraceKind::Healing)),
     ("server_node::rebuild", Some(TraceKind::Healing)),
     ("server_telemetry::request_log", None),
+    ("admin::router", None),
+    ("admin", Some(TraceKind::Bootstrap)),
     ("server", Some(TraceKind::Bootstrap)),
     ("node_", Some(TraceKind::Bootstrap)),
 ];

@@ -1,10 +1,11 @@
 //! Identifies this node in log lines, traces and audit records.
 
-use admin_api::TraceKind;
 use admin_types::diagnostics::TraceEntry;
 use s3_types::{Domains, iso8601};
 use server_host::clock_ms;
 use types::Timestamp;
+
+use crate::stream_request::TraceKind;
 
 /// The node and deployment that records are attributed to.
 #[derive(Debug, Clone)]

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use admin_api::TraceKind;
 use admin_types::diagnostics::TraceEntry;
 use cluster_state::{ClusterState, State};
 use s3_types::iso8601;
@@ -12,6 +11,7 @@ use store::{HealEvent, HealObserver};
 use types::Timestamp;
 
 use crate::broadcast::Broadcaster;
+use crate::stream_request::TraceKind;
 
 /// A traced internal operation.
 pub struct TraceEvent {

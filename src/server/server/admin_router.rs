@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use admin_api::{ResponseBody, StsHandler};
+use admin::{AdminHandler, ResponseBody};
+use admin_types::routes::is_admin_path;
 use cluster_state::ClusterState;
 use http::{Request, Response};
 use http_body_util::Either;
@@ -11,6 +12,7 @@ use s3_types::Domains;
 use server_config::Config;
 use server_http::cors::BucketRulesLookup;
 use server_http::listen::{Caller, Service, to_client_connection};
+use sts::StsHandler;
 use tokio::task::JoinSet;
 
 /// Returns the lookup of bucket CORS rules.
@@ -40,7 +42,7 @@ pub(crate) fn bucket_cors_rules(
 
 /// Serves admin and STS requests, and passes all others to the inner service.
 pub(crate) struct AdminRouter<S> {
-    admin: admin_api::AdminHandler,
+    admin: AdminHandler,
     sts: StsHandler,
     inner: S,
     _tasks: JoinSet<()>,
@@ -48,12 +50,7 @@ pub(crate) struct AdminRouter<S> {
 
 impl<S> AdminRouter<S> {
     /// Wraps `inner`. `tasks` are aborted when the router is dropped.
-    pub(crate) fn new(
-        admin: admin_api::AdminHandler,
-        sts: StsHandler,
-        inner: S,
-        tasks: JoinSet<()>,
-    ) -> Self {
+    pub(crate) fn new(admin: AdminHandler, sts: StsHandler, inner: S, tasks: JoinSet<()>) -> Self {
         Self {
             admin,
             sts,
@@ -67,14 +64,14 @@ impl<S: Service> Service for AdminRouter<S> {
     type Body = Either<ResponseBody, S::Body>;
 
     async fn call(&self, request: Request<IncomingBody>, caller: Caller) -> Response<Self::Body> {
-        if admin_api::AdminHandler::handles_path(request.uri().path()) {
+        if is_admin_path(request.uri().path()) {
             let response = self.admin.call(request, to_client_connection(caller)).await;
             response.map(Either::Left)
         } else if StsHandler::handles(&request) {
             // Boxed, or this large future would inflate that of every S3 request, which is copied
             // twice.
             let response = Box::pin(self.sts.call(request, to_client_connection(caller))).await;
-            response.map(Either::Left)
+            response.map(|body| Either::Left(Either::Left(body)))
         } else {
             self.inner.call(request, caller).await.map(Either::Right)
         }

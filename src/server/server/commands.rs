@@ -5,12 +5,12 @@ use std::io;
 use std::io::{Write, stdout};
 use std::sync::Arc;
 
+use admin::backup::{BackupError, back_up};
+use admin::update::{Process, build_info, serve_install};
 use node_join::recovery;
 use node_join::recovery::RecoverError;
 use release::{Manifest, RUNNING_BINARY};
 use serde_json::json;
-use server_admin::backup::{BackupError, back_up};
-use server_admin::update::{Process, build_info, serve_install};
 use server_config::Command;
 use server_http::tls;
 use server_telemetry::log_buffer::LogBuffer;

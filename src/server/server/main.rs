@@ -7,8 +7,8 @@ use std::ffi::OsString;
 use std::io::{Write, stderr, stdout};
 use std::process::ExitCode;
 
+use admin::update::Process;
 use server::run;
-use server_admin::update::Process;
 use server_config::{Error as ConfigError, ProcessEnvironment, parser, read};
 use server_telemetry::log_writer::write_with_timeout;
 

@@ -11,9 +11,9 @@ mod wiring;
 
 use std::sync::Arc;
 
+use admin::update::{AdoptionTrigger, Process, adopt_cluster_release};
 use maintenance::Maintenance;
 use node_join::ClusterError;
-use server_admin::update::{AdoptionTrigger, Process, adopt_cluster_release};
 use server_config::Config;
 use server_host::shutdown::{ServiceControl, StopSignals, hangups};
 use server_host::tasks::{Phase, TaskRegistry};
@@ -30,11 +30,12 @@ use tokio::sync::watch;
 
 use self::announce::{announce, announce_readiness};
 use self::api::ApiBuilder;
-pub(crate) use self::check::{check, locate_drives};
-pub use self::error::Error;
 use self::ports::Ports;
 use self::wiring::{build_node, bulk_service, new_importer, start_admin, start_node};
 use crate::panic_hook;
+
+pub(crate) use self::check::{check, locate_drives};
+pub use self::error::Error;
 
 /// Runs the server until it is stopped. Blocks.
 // The runtime is created here so that the server's futures are not compiled in the binary crate.
@@ -160,9 +161,11 @@ async fn run(
     work.spawn("replication", Arc::clone(&node.replicator).run());
 
     let backend = start_admin(&node, &started, process, &ports.admin_server, until_exit);
-    let importer = new_importer(&config, &node, &backend, &ports.in_memory, nested_drives);
+    let importer = new_importer(&config, &node, &ports.in_memory, nested_drives);
     work.spawn_finite("import", Arc::clone(&importer).run());
     work.spawn("advisor", Arc::clone(&backend).run_advisor());
+    let notifications = Arc::clone(&backend).notify_finished_jobs();
+    work.spawn("key job notifications", notifications);
     let bulk = bulk_service(&node, Arc::clone(&ports.in_memory));
     let api = ApiBuilder::new(&node, &backend, &bulk, &ports.metrics);
     let service = api.start(&config, schedules_tx, until_exit);

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use admin_api::OidcProvider;
+use admin::update::Process;
 use cluster_state::ClusterState;
 use console::{
     ApiSettings, AssetPack, Backend, BrowserSupport, Console, ConsoleOptions, ConsoleResponse,
@@ -17,7 +17,6 @@ use http::Request;
 use http_body_util::BodyExt;
 use iam::IncomingBody;
 use parking_lot::Mutex;
-use server_admin::update::Process;
 use server_config::{Address, Config};
 use server_host::certs::trust::client_config;
 use server_host::tasks::TaskGroup;
@@ -28,6 +27,7 @@ use server_node::local_node::LocalNode;
 use server_node::reloadable::effective_config;
 use server_telemetry::log_buffer::LogBuffer;
 use server_telemetry::startup_gate::StartupGate;
+use sts::OidcProvider;
 use support::tick;
 use tokio::net::TcpListener;
 use tokio::sync::watch;

@@ -4,6 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
+use admin::update::Process;
 use admin_types::standby::{REPLACED_SITE_REFUSAL, SiteRole};
 use cluster_state::{ClusterState, Shared};
 use futures_util::FutureExt;
@@ -12,7 +13,6 @@ use http::Request;
 use http_body_util::BodyExt;
 use iam::IncomingBody;
 use s3_types::{ErrorCode, S3Error, Website};
-use server_admin::update::Process;
 use server_config::Config;
 use server_host::tasks::TaskGroup;
 use server_http::counters::Metrics;

@@ -1,5 +1,6 @@
-//! Maps authentication and KMS errors to S3 errors.
+//! Maps authentication, KMS and cluster state errors to S3 errors.
 
+use cluster_state::{CommandError, Limit, ProposeError};
 use http::HeaderName;
 use s3_types::{ErrorCode, S3Error};
 
@@ -73,4 +74,67 @@ pub fn map_kms_error(error: kms::Error) -> S3Error {
         }
     };
     S3Error::from(code).with_detail("KeyId", key)
+}
+
+/// Converts a failed cluster state change into an API error.
+pub fn map_propose_error(error: &ProposeError) -> S3Error {
+    let cause = match error {
+        ProposeError::Rejected(cause) => cause,
+        ProposeError::Unavailable(reason) => {
+            tracing::warn!(reason, "failed to update the cluster state");
+            let message = format!("Failed to update the cluster state: {reason}.");
+            return S3Error::new(ErrorCode::ServiceUnavailable, message);
+        }
+    };
+    let code = match cause {
+        CommandError::NoSuchUser => ErrorCode::XMinioAdminNoSuchUser,
+        CommandError::NoSuchGroup => ErrorCode::XMinioAdminNoSuchGroup,
+        CommandError::NoSuchPolicy => ErrorCode::XMinioAdminNoSuchPolicy,
+        CommandError::NoSuchKey => ErrorCode::XMinioAdminNoSuchServiceAccount,
+        CommandError::NoSuchJob => ErrorCode::XMinioAdminNoSuchJob,
+        CommandError::TooManyJobs => ErrorCode::SlowDown,
+        CommandError::Conflict => ErrorCode::OperationAborted,
+        CommandError::RevisionChanged => {
+            return S3Error::new(ErrorCode::PreconditionFailed, cause.to_string());
+        }
+        CommandError::NoSuchRevision => ErrorCode::XMinioAdminInvalidArgument,
+        CommandError::NameTaken => ErrorCode::XMinioInvalidIAMCredentials,
+        CommandError::NameUsedByRoot => {
+            let message = "Credential is not allowed to be same as admin access key";
+            return S3Error::new(ErrorCode::XMinioInvalidIAMCredentials, message);
+        }
+        CommandError::BucketReserved => {
+            return S3Error::new(ErrorCode::AccessDenied, cause.to_string());
+        }
+        CommandError::PolicyInUse => ErrorCode::XMinioIAMPolicyInUse,
+        CommandError::GroupNotEmpty => ErrorCode::XMinioAdminGroupNotEmpty,
+        CommandError::NoChange => ErrorCode::XMinioAdminPolicyChangeAlreadyApplied,
+        CommandError::BucketExists => ErrorCode::BucketAlreadyOwnedByYou,
+        CommandError::NoSuchBucket => ErrorCode::NoSuchBucket,
+        CommandError::BucketDeleting => ErrorCode::OperationAborted,
+        CommandError::ObjectLockNeedsVersioning
+        | CommandError::ReplicationNeedsVersioning
+        | CommandError::TooManyRemoteTargets => {
+            return S3Error::new(ErrorCode::InvalidBucketState, cause.to_string());
+        }
+        CommandError::Layout(cause) => {
+            return S3Error::new(ErrorCode::XMinioAdminInvalidArgument, cause.to_string());
+        }
+        CommandError::FormatLevelTooLow => return S3Error::invalid_request(cause.to_string()),
+        CommandError::Full => {
+            return S3Error::new(ErrorCode::XMinioAdminConfigTooLarge, cause.to_string());
+        }
+        CommandError::Limit(exceeded) => {
+            let code = match exceeded.limit {
+                Limit::UserBuckets | Limit::UserBucketSize => ErrorCode::TooManyBuckets,
+                _ => ErrorCode::XMinioAdminConfigTooLarge,
+            };
+            return S3Error::new(code, exceeded.to_string());
+        }
+        _ => {
+            tracing::error!(%cause, "cluster state change was rejected unexpectedly");
+            ErrorCode::InternalError
+        }
+    };
+    code.into()
 }

@@ -2,8 +2,12 @@
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
+use std::time::Duration;
 
+use http_body_util::{BodyExt, LengthLimitError, Limited};
 use hyper::body::{Body, Bytes, Frame, Incoming, SizeHint};
+use s3_types::{ErrorCode, S3Error};
+use tokio::time::timeout;
 
 /// A request extension that marks an admin request as built by the console gateway (decision 0051).
 ///
@@ -61,4 +65,25 @@ impl Body for IncomingBody {
             Self::Buffered(bytes) => SizeHint::with_exact(bytes.len() as u64),
         }
     }
+}
+
+/// Timeout for receiving a request body.
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// Reads the whole body of an admin or STS request.
+///
+/// # Errors
+///
+/// Fails if it exceeds `len_max` bytes, or does not arrive in time.
+pub async fn read_body(incoming: IncomingBody, len_max: usize) -> Result<Bytes, S3Error> {
+    let read = timeout(BODY_TIMEOUT, Limited::new(incoming, len_max).collect()).await;
+    let read = read.map_err(|_| ErrorCode::RequestTimeout)?;
+    let body = read.map_err(|error| {
+        if error.is::<LengthLimitError>() {
+            S3Error::too_large(ErrorCode::XMinioAdminConfigTooLarge, len_max as u64)
+        } else {
+            S3Error::from(ErrorCode::IncompleteBody)
+        }
+    })?;
+    Ok(body.to_bytes())
 }

@@ -47,11 +47,11 @@ pub use bucket_editor::{
     BucketEditor, RuleCheck, SettingRoute, authorize_acls, bucket_document, bucket_documents,
     bucket_encryption, check_import_not_denied,
 };
-pub use error::{BUCKET_REGION, map_auth_error, map_kms_error};
+pub use error::{BUCKET_REGION, map_auth_error, map_kms_error, map_propose_error};
 pub use export::{RootKeys, export_identities};
 pub use federation::{Claims, Issuer, bind_policies};
 pub use guardrails::{Guardrails, exceeds_clock_skew};
-pub use incoming::{ConsoleRequest, IncomingBody, WebsiteRequest};
+pub use incoming::{ConsoleRequest, IncomingBody, WebsiteRequest, read_body};
 pub use key_owner::LDAP_PROVIDER;
 pub use redact::{REDACTED, is_secret_name, redact_parameter, redact_query};
 pub use request::{REQUEST_ID, current_request_id, new_request_id, request_span, span_request_id};

@@ -24,8 +24,8 @@ use s3_types::{ErrorCode, S3Error};
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::{Instant, sleep_until, timeout};
 
-use self::entries::{EntryIdentity, IDENTITY_ATTRIBUTES};
-pub(crate) use self::entries::{LdapGroup, LdapUser};
+use self::entries::IDENTITY_ATTRIBUTES;
+pub use self::entries::{EntryIdentity, LdapGroup, LdapUser};
 use crate::providers::throttle::LoginThrottle;
 
 /// Timeout of one login or lookup.
@@ -118,7 +118,7 @@ impl LdapProvider {
     }
 
     /// Looks up a user by login name or DN. `stored` is the record of that DN.
-    pub(crate) async fn find_user(
+    pub async fn find_user(
         &self,
         name: &str,
         stored: Option<&User>,
@@ -137,7 +137,7 @@ impl LdapProvider {
     }
 
     /// Returns a group, if it exists below the group search bases.
-    pub(crate) async fn find_group(&self, name: &str) -> Result<Option<LdapGroup>, S3Error> {
+    pub async fn find_group(&self, name: &str) -> Result<Option<LdapGroup>, S3Error> {
         let groups = self.config.groups.as_ref();
         let is_covered = |name: &DistinguishedName| groups.is_some_and(|all| all.covers(name));
         let Some(name) = DistinguishedName::parse(name).filter(is_covered) else {
@@ -155,7 +155,7 @@ impl LdapProvider {
     }
 
     /// Requests an immediate sync of all known users, after the policies of a group changed.
-    pub(crate) fn request_sync(&self) {
+    pub fn request_sync(&self) {
         self.sync_requested.notify_one();
     }
 

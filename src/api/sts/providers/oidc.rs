@@ -62,7 +62,7 @@ pub(crate) fn user_name(provider: &str, subject: &str) -> String {
 }
 
 /// Returns the prefix of the names of a provider's users.
-pub(crate) fn provider_name(provider: &str) -> String {
+pub fn provider_name(provider: &str) -> String {
     match provider {
         "" => "openid".to_owned(),
         provider => format!("openid-{provider}"),

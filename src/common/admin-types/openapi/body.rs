@@ -1,12 +1,14 @@
-//! The kinds of request and response bodies. Any type with a schema stands for its JSON document.
-
-use std::marker::PhantomData;
+//! Describes the kinds of request and response bodies.
 
 use schemars::{JsonSchema, SchemaGenerator};
 use serde_json::{Value, json};
 
+use crate::routes::body::{
+    Binary, Either, Empty, Encrypted, Form, Json, Lines, NoContent, Optional, Text, Xml, Yaml, Zip,
+};
+
 /// A type in the request or response column of the route table.
-pub(super) trait Body {
+pub(crate) trait Body {
     /// The status of a successful response with this body.
     const STATUS: &str = "200";
     /// Whether a request must include this body.
@@ -16,33 +18,33 @@ pub(super) trait Body {
     fn describe(generator: &mut SchemaGenerator) -> Value;
 }
 
-impl<T: JsonSchema> Body for T {
+impl<T: JsonSchema> Body for Json<T> {
     fn describe(generator: &mut SchemaGenerator) -> Value {
         let content = json!({ "application/json": { "schema": generator.subschema_for::<T>() } });
         json!({ "description": "A JSON document.", "content": content })
     }
 }
 
-/// One of two JSON documents.
+/// The schema of [`Either`].
 #[derive(JsonSchema)]
 #[schemars(untagged, inline, description = "")]
 #[expect(dead_code, reason = "only its schema is used")]
-pub(super) enum Either<A, B> {
+enum AnyOf<A, B> {
     First(A),
     Second(B),
 }
 
-/// No body, with status 200 in a response.
-pub(super) enum Empty {}
+impl<A: JsonSchema, B: JsonSchema> Body for Either<A, B> {
+    fn describe(generator: &mut SchemaGenerator) -> Value {
+        <Json<AnyOf<A, B>>>::describe(generator)
+    }
+}
 
 impl Body for Empty {
     fn describe(_: &mut SchemaGenerator) -> Value {
         json!({ "description": "No body." })
     }
 }
-
-/// A response with status 204.
-pub(super) enum NoContent {}
 
 impl Body for NoContent {
     const STATUS: &str = "204";
@@ -51,9 +53,6 @@ impl Body for NoContent {
         Empty::describe(generator)
     }
 }
-
-/// A request body that may be omitted.
-pub(super) struct Optional<T>(PhantomData<T>);
 
 impl<T: Body> Body for Optional<T> {
     const IS_REQUIRED: bool = false;
@@ -65,9 +64,6 @@ impl<T: Body> Body for Optional<T> {
 
 macro_rules! encodings {
     ($($name:ident, $extension:literal, $description:literal;)*) => {$(
-        #[doc = $description]
-        pub(super) struct $name<T>(PhantomData<T>);
-
         impl<T: Body> Body for $name<T> {
             fn describe(generator: &mut SchemaGenerator) -> Value {
                 let content = &T::describe(generator)["content"];
@@ -84,9 +80,6 @@ encodings! {
 
 macro_rules! media_types {
     ($($name:ident, $media_type:literal, $description:literal;)*) => {$(
-        #[doc = $description]
-        pub(super) enum $name {}
-
         impl Body for $name {
             fn describe(_: &mut SchemaGenerator) -> Value {
                 json!({ "description": $description, "content": { $media_type: {} } })

@@ -1,13 +1,24 @@
-//! The table of admin routes. `test_openapi.py` compares it with the router and a running server.
+//! The table of admin operations. `define.rs` gives the form of a row.
+//!
+//! A row needs a handler in the crate `admin`, which otherwise does not compile. After a change,
+//! run `scripts/openapi`: the doc comments are the text of the OpenAPI document.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use schemars::SchemaGenerator;
+use s3_types::S3Error;
 use serde_json::Value;
 
 use super::body::{
-    Binary, Body, Either, Empty, Encrypted, Form, Lines, NoContent, Optional, Text, Xml, Yaml, Zip,
+    Binary, Either, Empty, Encrypted, Form, Json, Lines, NoContent, Optional, Text, Xml, Yaml, Zip,
 };
+use super::parameters::{
+    AccountStatus, Anonymize, Arguments, Bucket, CautionFlag, CommaList, ControlFlags, Count,
+    DaysAhead, Descriptor, ExplicitFlag, FormerUsers, Hidden, KeyTypes, LenientNumber, Name, Node,
+    OrEmpty, OtherFlags, Parameter, Period, Presence, ProviderName, ProviderType, Realm,
+    RolloutFlags, ServiceCommand, SessionRealm, Subpath, Unchecked, Verbatim, Version2,
+};
+use super::{OnNodes, Permission, Property, Request, Route, Target};
 use crate::{
     access, access_keys as keys, advisor, batch, buckets, bulk, config, damage, diagnostics,
     events, fault_map, heal, history, iam, iam_archive, import, info, jobs, kms, layout, lifecycle,
@@ -20,578 +31,712 @@ type ByName<T> = BTreeMap<String, T>;
 type Object = ByName<Value>;
 type SpeedTest<T> = Lines<Either<T, speed_test::SpeedTestError>>;
 
-/// A row of the table: `METHOD "path" ["actions"] "parameters", Request => Response;`.
-pub(super) struct Route {
-    pub(super) tag: &'static str,
-    /// The row's doc comment. Its first sentence is the summary.
-    pub(super) text: &'static str,
-    pub(super) method: &'static str,
-    pub(super) path: &'static str,
-    /// The policy actions. The prefix `admin:` is the default.
-    pub(super) actions: &'static str,
-    /// The query and path parameters, each as `NAME[!][=TYPE]`. `!` marks a required one. The type
-    /// is `string` (the default), `integer`, `boolean`, `list` (repeatable) or choices like `a|b`.
-    pub(super) parameters: &'static str,
-    pub(super) request: fn(&mut SchemaGenerator) -> Value,
-    pub(super) requires_body: bool,
-    pub(super) response: fn(&mut SchemaGenerator) -> Value,
-    pub(super) status: &'static str,
-}
-
-macro_rules! routes {
-    ($($tag:literal {$(
-        $(#[doc = $text:literal])+
-        $method:ident $path:literal [$($actions:literal)?] $($parameters:literal)*,
-        $request:ty => $response:ty;
-    )*})*) => {
-        &[$($(Route {
-            tag: $tag,
-            text: concat!($($text),+),
-            method: stringify!($method),
-            path: $path,
-            actions: concat!($($actions)?),
-            parameters: concat!($($parameters, " "),*),
-            request: <$request>::describe,
-            requires_body: <$request>::IS_REQUIRED,
-            response: <$response>::describe,
-            status: <$response>::STATUS,
-        },)*)*]
-    };
-}
-
-pub(super) const ROUTES: &[Route] = routes! {
+routes! { $
     "Users and groups" {
         /// Creates a user, or changes the secret key. Allowed on the caller's own account unless
         /// denied.
-        PUT "add-user" ["CreateUser"] "accessKey!", Encrypted<iam::AddUserRequest> => Empty;
+        AddUser { access_key "accessKey": Name } = PUT "add-user" AnyOf ["CreateUser"],
+            Encrypted<Json<iam::AddUserRequest>> => Empty;
         /// Returns whether each candidate is a user's credential. Takes at most two for each user,
         /// and needs the right to set them.
-        POST "check-secret-keys" ["CreateUser"],
-            Encrypted<Vec<iam::SecretKeyCandidate>> => Vec<bool>;
+        CheckSecretKeys = POST "check-secret-keys" AnyOf ["CreateUser"],
+            Encrypted<Json<Vec<iam::SecretKeyCandidate>>> => Json<Vec<bool>>, ReadOnly;
         /// Deletes a user.
-        DELETE "remove-user" ["DeleteUser"] "accessKey!", Empty => Empty;
-        /// Lists all users, or those whose policies refer to a bucket.
-        GET "list-users" ["ListUsers"] "bucket", Empty => Encrypted<ByName<iam::UserInfo>>;
-        /// Describes a user. Allowed on the caller's own account unless denied.
-        GET "user-info" ["GetUser"] "accessKey!", Empty => iam::UserInfo;
-        /// Enables or disables a user. Needs the action that matches `status`.
-        PUT "set-user-status" ["EnableUser DisableUser"] "accessKey! status!=enabled|disabled",
+        RemoveUser { access_key "accessKey": Name } = DELETE "remove-user" AnyOf ["DeleteUser"],
             Empty => Empty;
+        /// Lists all users, or those whose policies refer to a bucket.
+        ListUsers { bucket: Option<Bucket> } = GET "list-users" AnyOf ["ListUsers"],
+            Empty => Encrypted<Json<ByName<iam::UserInfo>>>;
+        /// Describes a user. Allowed on the caller's own account unless denied.
+        GetUser { access_key "accessKey": Name } = GET "user-info" AnyOf ["GetUser"],
+            Empty => Json<iam::UserInfo>;
+        /// Enables or disables a user. Needs the action that matches `status`.
+        SetUserStatus { access_key "accessKey": Name, status: AccountStatus }
+            = PUT "set-user-status" Selected ["EnableUser DisableUser"], Empty => Empty;
         /// Adds or removes members, or creates or deletes a group. Needs the action that matches
         /// `isRemove`.
-        PUT "update-group-members" ["AddUserToGroup RemoveUserFromGroup"],
-            iam::UpdateGroupRequest => Empty;
+        UpdateGroup = PUT "update-group-members" AnyOf ["AddUserToGroup RemoveUserFromGroup"],
+            Json<iam::UpdateGroupRequest> => Empty;
         /// Describes a group.
-        GET "group" ["GetGroup"] "group!", Empty => iam::GroupInfo;
+        GetGroup { group: Name } = GET "group" AnyOf ["GetGroup"], Empty => Json<iam::GroupInfo>;
         /// Lists the names of all groups.
-        GET "groups" ["ListGroups"], Empty => Vec<String>;
+        ListGroups = GET "groups" AnyOf ["ListGroups"], Empty => Json<Vec<String>>;
         /// Enables or disables a group. Needs the action that matches `status`.
-        PUT "set-group-status" ["EnableGroup DisableGroup"] "group! status!=enabled|disabled",
-            Empty => Empty;
+        SetGroupStatus { group: Name, status: AccountStatus }
+            = PUT "set-group-status" Selected ["EnableGroup DisableGroup"], Empty => Empty;
         /// Changes the root credential. Only for root.
-        PUT "rotate-root" [], Encrypted<iam::RotateRootRequest> => NoContent;
+        RotateRoot = PUT "rotate-root" Root ["CreateUser"],
+            Encrypted<Json<iam::RotateRootRequest>> => NoContent;
         /// Returns the caller's policy and buckets. Allowed unless a policy denies it.
-        GET "accountinfo" ["s3:ListAllMyBuckets"], Empty => iam::AccountInfo;
+        GetAccountInfo = GET "accountinfo" AnyOf ["s3:ListAllMyBuckets"],
+            Empty => Json<iam::AccountInfo>, WithoutQuorum;
     }
 
     "Policies" {
         /// Creates or replaces a policy.
-        PUT "add-canned-policy" ["CreatePolicy"] "name!", Object => Empty;
+        AddPolicy { name: Name } = PUT "add-canned-policy" AnyOf ["CreatePolicy"],
+            Json<Object> => Empty;
         /// Deletes a policy.
-        DELETE "remove-canned-policy" ["DeletePolicy"] "name!", Empty => Empty;
+        RemovePolicy { name: Name } = DELETE "remove-canned-policy" AnyOf ["DeletePolicy"],
+            Empty => Empty;
         /// Returns all policies, or those that refer to a bucket.
-        GET "list-canned-policies" ["ListUserPolicies"] "bucket", Empty => ByName<Object>;
+        ListPolicies { bucket: Option<Bucket> }
+            = GET "list-canned-policies" AnyOf ["ListUserPolicies"], Empty => Json<ByName<Object>>;
         /// Returns a policy. With `v=2`, the response also has its name and dates.
-        GET "info-canned-policy" ["GetPolicy"] "name! v=2",
+        GetPolicy { name: Name, with_dates "v": Version2 }
+            = GET "info-canned-policy" AnyOf ["GetPolicy"],
             Empty => Either<iam::PolicyInfo, Object>;
         /// Replaces the policies of a user or group. `policyName` is a comma-separated list.
-        PUT "set-user-or-group-policy" ["AttachUserOrGroupPolicy"]
-            "userOrGroup! isGroup=boolean policyName", Empty => Empty;
+        SetPolicies {
+            name "userOrGroup": Name, is_group "isGroup": ExplicitFlag,
+            policies "policyName": CommaList
+        } = PUT "set-user-or-group-policy" AnyOf ["AttachUserOrGroupPolicy"], Empty => Empty;
         /// Attaches policies to a user or group.
-        POST "idp/{realm}/policy/attach" ["UpdatePolicyAssociation AttachUserOrGroupPolicy"]
-            "realm!=builtin|ldap",
-            Encrypted<iam::PolicyAttachmentRequest> => Encrypted<iam::PolicyAttachmentResponse>;
+        AttachPolicies { realm: Realm }
+            = POST "idp/{realm}/policy/attach"
+            AnyOf ["UpdatePolicyAssociation AttachUserOrGroupPolicy"],
+            Encrypted<Json<iam::PolicyAttachmentRequest>> =>
+            Encrypted<Json<iam::PolicyAttachmentResponse>>;
         /// Detaches policies from a user or group.
-        POST "idp/{realm}/policy/detach" ["UpdatePolicyAssociation AttachUserOrGroupPolicy"]
-            "realm!=builtin|ldap",
-            Encrypted<iam::PolicyAttachmentRequest> => Encrypted<iam::PolicyAttachmentResponse>;
+        DetachPolicies { realm: Realm }
+            = POST "idp/{realm}/policy/detach"
+            AnyOf ["UpdatePolicyAssociation AttachUserOrGroupPolicy"],
+            Encrypted<Json<iam::PolicyAttachmentRequest>> =>
+            Encrypted<Json<iam::PolicyAttachmentResponse>>;
         /// Lists policy attachments.
-        GET "idp/{realm}/policy-entities" ["ListGroups ListUsers ListUserPolicies"]
-            "realm!=builtin|ldap user=list group=list policy=list",
-            Empty => Encrypted<iam::PolicyEntities>;
+        ListPolicyEntities {
+            realm: Realm, users "user": BTreeSet<Name>, groups "group": BTreeSet<Name>,
+            policies "policy": BTreeSet<Name>
+        } = GET "idp/{realm}/policy-entities"
+            AnyOfUnlessDenied ["ListGroups ListUsers ListUserPolicies"],
+            Empty => Encrypted<Json<iam::PolicyEntities>>;
         /// Checks an identity policy, or the policy for a bucket. Needs no permission.
-        POST "validate-policy" [] "bucket", Object => access::PolicyValidation;
+        ValidatePolicy { bucket: Option<Bucket> } = POST "validate-policy" Anyone [],
+            Json<Object> => Json<access::PolicyValidation>, ReadOnly, WithoutQuorum;
         /// Returns the caller's identity, cluster-wide actions, buckets and prefixes. Needs no
         /// permission.
-        GET "whoami" [], Empty => access::CallerInfo;
+        DescribeCaller = GET "whoami" Anyone [], Empty => Json<access::CallerInfo>, WithoutQuorum;
         /// Decides up to 200 hypothetical requests of the caller. Needs no permission.
-        POST "access/check" [], access::AccessCheckRequest => access::AccessCheckResponse;
+        CheckAccess = POST "access/check" Anyone [], Json<access::AccessCheckRequest> =>
+            Json<access::AccessCheckResponse>, ReadOnly, WithoutQuorum;
         /// Explains the decision on a hypothetical request. Needs no permission for the caller's
         /// own requests.
-        POST "access/explain" [], access::ExplainRequest => access::Explanation;
+        ExplainAccess = POST "access/explain" Anyone [],
+            Json<access::ExplainRequest> => Json<access::Explanation>, ReadOnly, WithoutQuorum;
         /// Lists the actions that can be checked or explained. Needs no permission.
-        GET "access/actions" [], Empty => Vec<String>;
+        ListActions = GET "access/actions" Anyone [], Empty => Json<Vec<String>>, WithoutQuorum;
         /// Lists the actions that may succeed in a folder, or without `bucket` on a new bucket, for
         /// a user interface to offer. Needs no permission.
-        GET "access/hints" [] "bucket prefix", Empty => Vec<String>;
+        ListAccessHints { bucket: Option<Bucket>, prefix: OrEmpty } = GET "access/hints" Anyone [],
+            Empty => Json<Vec<String>>, WithoutQuorum;
         /// Lists the users who can access a bucket. Needs all of the actions.
-        GET "access/bucket" ["ListUsers GetUser GetPolicy"] "bucket!",
-            Empty => access::BucketAccessList;
+        ListBucketAccess { bucket: Bucket }
+            = GET "access/bucket" AnyOf ["ListUsers"] + ["GetUser GetPolicy"],
+            Empty => Json<access::BucketAccessList>, WithoutQuorum;
     }
 
     "Access keys and sessions" {
         /// Creates a service account. Allowed on the caller's own account unless denied.
-        PUT "add-service-account" ["CreateServiceAccount"],
-            Encrypted<keys::AddServiceAccountRequest> => Encrypted<keys::AddServiceAccountResponse>;
+        AddServiceAccount = PUT "add-service-account" AnyOf ["CreateServiceAccount"],
+            Encrypted<Json<keys::AddServiceAccountRequest>> =>
+            Encrypted<Json<keys::AddServiceAccountResponse>>;
         /// Alias of `add-service-account`.
-        PUT "idp/ldap/add-service-account" ["CreateServiceAccount"],
-            Encrypted<keys::AddServiceAccountRequest> => Encrypted<keys::AddServiceAccountResponse>;
+        AddLdapServiceAccount = PUT "idp/ldap/add-service-account" AnyOf ["CreateServiceAccount"],
+            Encrypted<Json<keys::AddServiceAccountRequest>> =>
+            Encrypted<Json<keys::AddServiceAccountResponse>>;
         /// Changes a service account. Allowed on the caller's own account unless denied.
-        POST "update-service-account" ["UpdateServiceAccount"] "accessKey!",
-            Encrypted<keys::UpdateServiceAccountRequest> => NoContent;
+        UpdateServiceAccount { access_key "accessKey": Name }
+            = POST "update-service-account" AnyOf ["UpdateServiceAccount"],
+            Encrypted<Json<keys::UpdateServiceAccountRequest>> => NoContent;
         /// Deletes a service account. Allowed on the caller's own account unless denied.
-        DELETE "delete-service-account" ["RemoveServiceAccount"] "accessKey!", Empty => NoContent;
+        RemoveServiceAccount { access_key "accessKey": Name }
+            = DELETE "delete-service-account" AnyOf ["RemoveServiceAccount"], Empty => NoContent;
         /// Describes a service account. Allowed on the caller's own account unless denied.
-        GET "info-service-account" ["ListServiceAccounts"] "accessKey!",
-            Empty => Encrypted<keys::AccessKeyInfo>;
+        GetServiceAccount { access_key "accessKey": Name }
+            = GET "info-service-account" AnyOf ["ListServiceAccounts"],
+            Empty => Encrypted<Json<keys::AccessKeyInfo>>;
         /// Describes a service account or an STS session.
-        GET "info-access-key" ["ListServiceAccounts"] "accessKey!",
-            Empty => Encrypted<keys::AccessKeyInfo>;
+        GetAccessKey { access_key "accessKey": Name }
+            = GET "info-access-key" AnyOf ["ListServiceAccounts"],
+            Empty => Encrypted<Json<keys::AccessKeyInfo>>;
         /// Describes an STS session.
-        GET "temporary-account-info" ["ListTemporaryAccounts"] "accessKey!",
-            Empty => Encrypted<keys::AccessKeyInfo>;
+        GetSession { access_key "accessKey": Name }: OnNodes
+            = GET "temporary-account-info" AnyOf ["ListTemporaryAccounts"],
+            Empty => Encrypted<Json<keys::AccessKeyInfo>>;
         /// Lists the service accounts of a user, by default the caller. Allowed on the caller's own
         /// account unless denied.
-        GET "list-service-accounts" ["ListServiceAccounts"] "user",
-            Empty => Encrypted<keys::ServiceAccountList>;
+        ListServiceAccounts { user: Option<Name> }
+            = GET "list-service-accounts" AnyOf ["ListServiceAccounts"],
+            Empty => Encrypted<Json<keys::ServiceAccountList>>;
         /// Lists access keys by user. `all` needs `admin:ListUsers` in addition.
-        GET "list-access-keys-bulk" ["ListUsers ListServiceAccounts"]
-            "users=list all=boolean listType=all|svcacc-only|sts-only|users-only",
-            Empty => Encrypted<ByName<keys::UserKeys>>;
+        ListAccessKeys { users: BTreeSet<Name>, all: bool, types "listType": KeyTypes }
+            = GET "list-access-keys-bulk" Selected ["ListUsers ListServiceAccounts"],
+            Empty => Encrypted<Json<ByName<keys::UserKeys>>>;
         /// Lists the access keys of an LDAP user. Allowed on the caller's own account unless
         /// denied.
-        GET "idp/ldap/list-access-keys" ["ListServiceAccounts"]
-            "userDN! listType=all|svcacc-only|sts-only|users-only",
-            Empty => Encrypted<keys::UserKeys>;
+        ListLdapUserKeys { user "userDN": Name, types "listType": KeyTypes }
+            = GET "idp/ldap/list-access-keys" AnyOf ["ListServiceAccounts"],
+            Empty => Encrypted<Json<keys::UserKeys>>;
         /// Lists access keys by LDAP user. `all` needs `admin:ListUsers` in addition.
-        GET "idp/ldap/list-access-keys-bulk" ["ListUsers ListServiceAccounts"]
-            "userDNs=list all=boolean listType=all|svcacc-only|sts-only|users-only",
-            Empty => Encrypted<ByName<keys::UserKeys>>;
+        ListLdapKeys { users "userDNs": BTreeSet<Name>, all: bool, types "listType": KeyTypes }
+            = GET "idp/ldap/list-access-keys-bulk" Selected ["ListUsers ListServiceAccounts"],
+            Empty => Encrypted<Json<ByName<keys::UserKeys>>>;
         /// Lists access keys by OIDC provider and user. `all` needs `admin:ListUsers` in addition.
-        GET "idp/openid/list-access-keys-bulk" ["ListUsers ListServiceAccounts"]
-            "configName allConfigs=boolean users=list all=boolean"
-            "listType=all|svcacc-only|sts-only|users-only",
-            Empty => Encrypted<Vec<keys::OidcProviderKeys>>;
+        ListOidcKeys {
+            provider "configName": Option<String>, all_providers "allConfigs": bool,
+            users: BTreeSet<String>, all: bool, types "listType": KeyTypes
+        } = GET "idp/openid/list-access-keys-bulk" Selected ["ListUsers ListServiceAccounts"],
+            Empty => Encrypted<Json<Vec<keys::OidcProviderKeys>>>;
         /// Accepts the changed issuer of an OIDC provider, and keeps or removes the access keys and
         /// grants of the former issuer's users.
-        POST "idp/openid/rebind" ["ConfigUpdate"] "configName users!=keep|remove",
-            Empty => NoContent;
+        RebindIssuer { provider "configName": OrEmpty, users: FormerUsers }
+            = POST "idp/openid/rebind" AnyOf ["ConfigUpdate"], Empty => NoContent;
         /// Revokes all STS sessions of a user, or those of one type.
-        POST "revoke-tokens/{realm}" ["RemoveServiceAccount"]
-            "realm!=builtin|ldap|openid user tokenRevokeType fullRevoke=boolean",
-            Empty => NoContent;
+        RevokeSessions {
+            realm: SessionRealm, user: Option<String>,
+            revoke_type "tokenRevokeType": Option<String>, all_types "fullRevoke": bool
+        } = POST "revoke-tokens/{realm}" AnyOf ["RemoveServiceAccount"], Empty => NoContent;
     }
 
     "Share links" {
         /// Creates a share link. Allowed unless a policy denies it.
-        POST "share-links" ["CreateServiceAccount"],
-            links::CreateLinkRequest => Encrypted<links::CreatedLink>;
+        CreateLink = POST "share-links" AnyOf ["CreateServiceAccount"],
+            Json<links::CreateLinkRequest> => Encrypted<Json<links::CreatedLink>>;
         /// Lists share links, by default the caller's. Allowed on the caller's own account unless
         /// denied. `all` needs `admin:ListUsers` in addition.
-        GET "share-links" ["ListServiceAccounts ListUsers"] "user=list all=boolean",
-            Empty => links::LinkList;
+        ListLinks { users "user": BTreeSet<Name>, all: bool }
+            = GET "share-links" AnyOf ["ListServiceAccounts"] + ["ListUsers"],
+            Empty => Json<links::LinkList>;
         /// Revokes a share link. Allowed on the caller's own account unless denied.
-        DELETE "share-links" ["RemoveServiceAccount"] "id!", Empty => NoContent;
+        RevokeLink { id: Unchecked } = DELETE "share-links" AnyOf ["RemoveServiceAccount"],
+            Empty => NoContent;
         /// Describes the share link whose credential signed the request.
-        GET "share-links/self" [], Empty => links::SharedResource;
+        DescribeOwnLink = GET "share-links/self" Link [],
+            Empty => Json<links::SharedResource>, WithoutQuorum, Unmetered;
     }
 
     "Settings" {
         /// Returns the settings of a subsystem or target.
-        GET "get-config-kv" ["ConfigUpdate"] "key!", Empty => Encrypted<Text>;
+        GetSettings { key: Unchecked } = GET "get-config-kv" AnyOf ["ConfigUpdate"],
+            Empty => Encrypted<Text>, DuringImport;
         /// Changes settings. Each line is `SUBSYSTEM[:TARGET] KEY=VALUE...`. Like every change of the
         /// settings, it needs `force` to lower a parity.
-        PUT "set-config-kv" ["ConfigUpdate"] "force=boolean", Encrypted<Text> => Empty;
+        SetSettings { force: bool } = PUT "set-config-kv" AnyOf ["ConfigUpdate"],
+            Encrypted<Text> => Empty, LargeBody, DuringImport;
         /// Checks a body of `set-config-kv`. Stores nothing and contacts no external service.
-        POST "validate-config-kv" ["ConfigUpdate"], Encrypted<Text> => Empty;
+        ValidateSettings = POST "validate-config-kv" AnyOf ["ConfigUpdate"],
+            Encrypted<Text> => Empty, ReadOnly, LargeBody;
         /// Resets settings. Each line is `SUBSYSTEM[:TARGET] [KEY...]`.
-        DELETE "del-config-kv" ["ConfigUpdate"] "force=boolean", Encrypted<Text> => Empty;
+        ResetSettings { force: bool } = DELETE "del-config-kv" AnyOf ["ConfigUpdate"],
+            Encrypted<Text> => Empty, DuringImport;
         /// Describes the subsystems, or the keys of one. `env` selects the names of the environment
         /// variables.
-        GET "help-config-kv" ["ConfigUpdate"] "subSys key env=true", Empty => config::ConfigHelp;
+        GetSettingsHelp { subsystem "subSys": OrEmpty, key: OrEmpty, env: Presence }
+            = GET "help-config-kv" AnyOf ["ConfigUpdate"],
+            Empty => Json<config::ConfigHelp>, DuringImport;
         /// Lists revisions of the settings. A negative `count` selects all.
-        GET "list-config-history-kv" ["ConfigUpdate"] "count=integer",
-            Empty => Encrypted<Vec<config::ConfigHistoryEntry>>;
+        ListSettingsHistory { count: LenientNumber }
+            = GET "list-config-history-kv" AnyOf ["ConfigUpdate"],
+            Empty => Encrypted<Json<Vec<config::ConfigHistoryEntry>>>;
         /// Deletes one revision, or `all`.
-        DELETE "clear-config-history-kv" ["ConfigUpdate"] "restoreId!", Empty => Empty;
+        ClearSettingsHistory { id "restoreId": Unchecked }
+            = DELETE "clear-config-history-kv" AnyOf ["ConfigUpdate"], Empty => Empty;
         /// Restores a revision of the settings.
-        PUT "restore-config-history-kv" ["ConfigUpdate"] "restoreId! force=boolean",
-            Empty => Empty;
+        RestoreSettings { id "restoreId": Unchecked, force: bool }
+            = PUT "restore-config-history-kv" AnyOf ["ConfigUpdate"], Empty => Empty;
         /// Exports all settings.
-        GET "config" ["ConfigUpdate"], Empty => Encrypted<Text>;
+        ExportSettings = GET "config" AnyOf ["ConfigUpdate"],
+            Empty => Encrypted<Text>, DuringImport;
         /// Replaces all settings.
-        PUT "config" ["ConfigUpdate"] "force=boolean", Encrypted<Text> => Empty;
+        ImportSettings { force: bool } = PUT "config" AnyOf ["ConfigUpdate"],
+            Encrypted<Text> => Empty, LargeBody, DuringImport;
         /// Lists identity providers.
-        GET "idp-config/{type}" ["ConfigUpdate"] "type!=openid|ldap",
-            Empty => Encrypted<Vec<config::IdpSummary>>;
+        ListProviders { kind "type": ProviderType }
+            = GET "idp-config/{type}" AnyOf ["ConfigUpdate"],
+            Empty => Encrypted<Json<Vec<config::IdpSummary>>>;
         /// Returns the settings of an identity provider.
-        GET "idp-config/{type}/{name}" ["ConfigUpdate"] "type!=openid|ldap name!",
-            Empty => Encrypted<config::IdpConfig>;
+        GetProvider { kind "type": ProviderType, name: ProviderName }
+            = GET "idp-config/{type}/{name}" AnyOf ["ConfigUpdate"],
+            Empty => Encrypted<Json<config::IdpConfig>>;
         /// Adds an identity provider. The body has `KEY=VALUE` pairs.
-        PUT "idp-config/{type}/{name}" ["ConfigUpdate"] "type!=openid|ldap name!",
-            Encrypted<Text> => Empty;
+        AddProvider { kind "type": ProviderType, name: ProviderName }
+            = PUT "idp-config/{type}/{name}" AnyOf ["ConfigUpdate"], Encrypted<Text> => Empty;
         /// Changes an identity provider. The body has `KEY=VALUE` pairs.
-        POST "idp-config/{type}/{name}" ["ConfigUpdate"] "type!=openid|ldap name!",
-            Encrypted<Text> => Empty;
+        UpdateProvider { kind "type": ProviderType, name: ProviderName }
+            = POST "idp-config/{type}/{name}" AnyOf ["ConfigUpdate"], Encrypted<Text> => Empty;
         /// Removes an identity provider.
-        DELETE "idp-config/{type}/{name}" ["ConfigUpdate"] "type!=openid|ldap name!",
-            Empty => Empty;
+        RemoveProvider { kind "type": ProviderType, name: ProviderName }
+            = DELETE "idp-config/{type}/{name}" AnyOf ["ConfigUpdate"], Empty => Empty;
     }
 
     "Export and import" {
         /// Exports users, groups, policies and service accounts, with their secret keys.
-        GET "export-iam" ["ExportIAM"], Empty => Zip;
+        ExportIam = GET "export-iam" AnyOf ["ExportIAM"], Empty => Zip;
         /// Imports an IAM archive.
-        PUT "import-iam" ["ImportIAM"], Zip => Empty;
+        ImportIam = PUT "import-iam" AnyOf ["ImportIAM"], Zip => Empty, LargeBody, OutlivesClient;
         /// Imports an IAM archive, and reports on each entry.
-        PUT "import-iam-v2" ["ImportIAM"], Zip => iam_archive::IamImportReport;
+        ImportIamWithReport = PUT "import-iam-v2" AnyOf ["ImportIAM"],
+            Zip => Json<iam_archive::IamImportReport>, LargeBody, OutlivesClient;
         /// Exports the configuration of one bucket, or of all.
-        GET "export-bucket-metadata" ["ExportBucketMetadata"] "bucket", Empty => Zip;
+        ExportBuckets { bucket: Option<String> }
+            = GET "export-bucket-metadata" AnyOf ["ExportBucketMetadata"], Empty => Zip;
         /// Imports the configuration of one bucket, or of all.
-        PUT "import-bucket-metadata" ["ImportBucketMetadata"] "bucket",
-            Zip => buckets::BucketImportReport;
+        ImportBuckets { bucket: Option<String> }
+            = PUT "import-bucket-metadata" AnyOf ["ImportBucketMetadata"],
+            Zip => Json<buckets::BucketImportReport>, LargeBody, OutlivesClient;
     }
 
     "Buckets and tenants" {
         /// Returns the quota of a bucket.
-        GET "get-bucket-quota" ["GetBucketQuota"] "bucket! usage=boolean",
-            Empty => buckets::BucketQuota;
+        GetQuota { bucket: String, with_usage "usage": bool }
+            = GET "get-bucket-quota" AnyOf ["GetBucketQuota"], Empty => Json<buckets::BucketQuota>;
         /// Sets the quota of a bucket.
-        PUT "set-bucket-quota" ["SetBucketQuota"] "bucket!", buckets::BucketQuota => Empty;
+        SetQuota { bucket: String } = PUT "set-bucket-quota" AnyOf ["SetBucketQuota"],
+            Json<buckets::BucketQuota> => Empty;
         /// Returns what a lifecycle configuration of up to 256 KiB would change now, or in
         /// `days-ahead` days. Repeat with `nextMarker` until it is absent. Needs both actions.
-        POST "lifecycle/dry-run" ["s3:PutLifecycleConfiguration s3:ListBucketVersions"]
-            "bucket! marker days-ahead=integer", Xml => lifecycle::DryRunReport;
+        DryRunLifecycle { bucket: String, marker: Verbatim, days_ahead "days-ahead": DaysAhead }
+            = POST "lifecycle/dry-run"
+            AnyOf ["s3:PutLifecycleConfiguration"] + ["s3:ListBucketVersions"],
+            Xml => Json<lifecycle::DryRunReport>, ReadOnly;
         /// Lists the busiest users.
-        GET "top/users" ["ServerInfo ConfigUpdate"], Empty => tenants::ActivityReport;
+        ListTopUsers: OnNodes = GET "top/users" AnyOf ["ServerInfo ConfigUpdate"],
+            Empty => Json<tenants::ActivityReport>, WithoutQuorum;
         /// Lists the busiest buckets.
-        GET "top/buckets" ["ServerInfo ConfigUpdate"], Empty => tenants::ActivityReport;
+        ListTopBuckets = GET "top/buckets" AnyOf ["ServerInfo ConfigUpdate"],
+            Empty => Json<tenants::ActivityReport>, WithoutQuorum;
         /// Returns all rate limits.
-        GET "rate-limits" ["ServerInfo ConfigUpdate"], Empty => tenants::RateLimits;
+        ListRateLimits = GET "rate-limits" AnyOf ["ServerInfo ConfigUpdate"],
+            Empty => Json<tenants::RateLimits>, WithoutQuorum;
         /// Returns the rate limit that is set for either a user or a bucket, and its revision.
-        GET "rate-limit" ["ConfigUpdate"] "user bucket", Empty => tenants::RateLimit;
+        GetRateLimit { user: Verbatim, bucket: Verbatim } = GET "rate-limit" AnyOf ["ConfigUpdate"],
+            Empty => Json<tenants::RateLimit>;
         /// Sets the rate limit of either a user or a bucket.
-        PUT "rate-limits" ["ConfigUpdate"] "user bucket", tenants::RateLimit => Empty;
+        SetRateLimit { user: Verbatim, bucket: Verbatim }
+            = PUT "rate-limits" AnyOf ["ConfigUpdate"], Json<tenants::RateLimit> => Empty;
         /// Removes the rate limit of either a user or a bucket.
-        DELETE "rate-limits" ["ConfigUpdate"] "user bucket", Empty => Empty;
+        RemoveRateLimit { user: Verbatim, bucket: Verbatim }
+            = DELETE "rate-limits" AnyOf ["ConfigUpdate"], Empty => Empty;
     }
 
     "Bulk jobs" {
         /// Starts a job that restores, deletes, copies or moves objects. It has the caller's S3
         /// permissions.
-        POST "bulk-jobs" [], bulk::BulkRequest => bulk::BulkJobStatus;
+        StartBulkJob = POST "bulk-jobs" Anyone [],
+            Json<bulk::BulkRequest> => Json<bulk::BulkJobStatus>;
         /// Returns one page of what a job would do, starting after the key `after`.
-        POST "bulk-jobs/preview" [] "after", bulk::BulkRequest => bulk::BulkPreview;
+        PreviewBulkJob { after: OrEmpty } = POST "bulk-jobs/preview" Anyone [],
+            Json<bulk::BulkRequest> => Json<bulk::BulkPreview>, ReadOnly;
         /// Lists the caller's jobs, or those of all users. Only `all` needs the action.
-        GET "bulk-jobs" ["ListBatchJobs"] "all=boolean", Empty => bulk::BulkJobList;
+        ListBulkJobs { all: bool } = GET "bulk-jobs" Anyone [] + ["ListBatchJobs"],
+            Empty => Json<bulk::BulkJobList>, WithoutQuorum;
         /// Returns the progress of a job. Another user's job needs `admin:ListBatchJobs`.
-        GET "bulk-jobs/status" [] "id!", Empty => bulk::BulkJobStatus;
+        GetBulkJob { id: Unchecked } = GET "bulk-jobs/status" Anyone [],
+            Empty => Json<bulk::BulkJobStatus>, WithoutQuorum;
         /// Cancels a job. Another user's job needs `admin:CancelBatchJob`.
-        POST "bulk-jobs/cancel" [] "id!", Empty => bulk::BulkJobStatus;
+        CancelBulkJob { id: Unchecked } = POST "bulk-jobs/cancel" Anyone [],
+            Empty => Json<bulk::BulkJobStatus>;
         /// Resumes a stopped or cancelled job of the caller.
-        POST "bulk-jobs/resume" [] "id! continueOnError=boolean", Empty => bulk::BulkJobStatus;
+        ResumeBulkJob { id: Unchecked, continue_on_error "continueOnError": bool }
+            = POST "bulk-jobs/resume" Anyone [], Empty => Json<bulk::BulkJobStatus>;
     }
 
     "Notifications" {
         /// Returns the state and backlog of all targets, or of those that a bucket may use.
-        GET "events/status" ["ServerInfo"] "bucket", Empty => events::EventStatus;
+        GetEventStatus { bucket: Option<String> }: OnNodes
+            = GET "events/status" AnyOf ["ServerInfo"],
+            Empty => Json<events::EventStatus>, WithoutQuorum;
         /// Lists up to 1,000 undelivered events of a target.
-        GET "events/list" ["ConfigUpdate"] "arn! bucket dead-letters=boolean",
-            Empty => events::EventList;
+        ListEvents {
+            arn: Unchecked, bucket: Verbatim, only_dead_letters "dead-letters": CautionFlag
+        }: OnNodes = GET "events/list" AnyOf ["ConfigUpdate"], Empty => Json<events::EventList>;
         /// Queues the dead letters of a target again.
-        POST "events/retry" ["ConfigUpdate"] "arn! bucket", Empty => events::RetryResult;
+        RetryEvents {
+            arn: Unchecked, bucket: Verbatim, only_dead_letters "dead-letters": Hidden<CautionFlag>
+        } = POST "events/retry" AnyOf ["ConfigUpdate"], Empty => Json<events::RetryResult>;
         /// Discards the undelivered events that the parameters select.
-        POST "events/purge" ["ConfigUpdate"] "arn! bucket dead-letters=boolean",
-            Empty => events::PurgeResult;
+        PurgeEvents {
+            arn: Unchecked, bucket: Verbatim, only_dead_letters "dead-letters": CautionFlag
+        } = POST "events/purge" AnyOf ["ConfigUpdate"], Empty => Json<events::PurgeResult>;
     }
 
     "Replication" {
         /// Lists the remote targets of a bucket.
-        GET "list-remote-targets" ["GetBucketTarget"] "bucket!",
-            Empty => Vec<replication::BucketTarget>;
+        ListRemoteTargets { bucket: Bucket } = GET "list-remote-targets" AnyOf ["GetBucketTarget"],
+            Empty => Json<Vec<replication::BucketTarget>>;
         /// Adds a remote target, and returns its ARN. With `update`, changes the fields of an
         /// existing target that the other flags select.
-        PUT "set-remote-target" ["SetBucketTarget"]
-            "bucket! update=boolean creds=boolean path=boolean bandwidth=boolean"
-            "healthcheck=boolean kmskey=boolean", Encrypted<replication::BucketTarget> => String;
+        SetRemoteTarget {
+            bucket: Bucket, update: bool,
+            fields "creds path bandwidth healthcheck kmskey": OtherFlags
+        } = PUT "set-remote-target" AnyOf ["SetBucketTarget"],
+            Encrypted<Json<replication::BucketTarget>> => Json<String>;
         /// Removes a remote target.
-        DELETE "remove-remote-target" ["SetBucketTarget"] "bucket! arn!", Empty => NoContent;
+        RemoveRemoteTarget { bucket: Bucket, arn: Unchecked }
+            = DELETE "remove-remote-target" AnyOf ["SetBucketTarget"], Empty => NoContent;
         /// Lists the versions that have not been replicated. `verbose` adds the replicated ones.
-        POST "replication/diff" ["ReplicationDiff"]
-            "bucket! prefix arn verbose=boolean skipped=boolean",
-            Empty => Lines<replication::DiffEntry>;
+        ListUnreplicated {
+            bucket: Bucket, prefix: OrEmpty, arn: OrEmpty, verbose: bool, skipped: bool
+        } = POST "replication/diff" AnyOf ["ReplicationDiff"],
+            Empty => Lines<Json<replication::DiffEntry>>, ReadOnly;
         /// Lists recent replication failures.
-        GET "replication/mrf" ["ReplicationDiff"] "bucket! node",
-            Empty => Lines<replication::RecentFailure>;
+        ListReplicationFailures { bucket: Bucket, node: Option<String> }
+            = GET "replication/mrf" AnyOf ["ReplicationDiff"],
+            Empty => Lines<Json<replication::RecentFailure>>;
         /// Lists the storage tiers. There are none.
-        GET "tier" ["ListTier"], Empty => Vec<Object>;
+        ListTiers = GET "tier" AnyOf ["ListTier"], Empty => Json<Vec<Object>>;
         /// Returns the usage of storage tiers. There are none.
-        GET "tier-stats" ["ListTier"], Empty => Vec<Object>;
+        GetTierUsage = GET "tier-stats" AnyOf ["ListTier"], Empty => Json<Vec<Object>>;
         /// Returns the peers of site replication. It is always off.
-        GET "site-replication/info" ["SiteReplicationInfo"], Empty => Object;
+        GetSiteReplicationInfo = GET "site-replication/info" AnyOf ["SiteReplicationInfo"],
+            Empty => Json<Object>;
         /// Returns the status of site replication. It is always off.
-        GET "site-replication/status" ["SiteReplicationInfo"], Empty => Object;
+        GetSiteReplicationStatus = GET "site-replication/status" AnyOf ["SiteReplicationInfo"],
+            Empty => Json<Object>;
         /// Returns the metadata of site replication. It is always off.
-        GET "site-replication/metainfo" ["SiteReplicationInfo"], Empty => Object;
+        GetSiteReplicationMetadata = GET "site-replication/metainfo" AnyOf ["SiteReplicationInfo"],
+            Empty => Json<Object>;
     }
 
     "Standby site" {
         /// Describes the other site.
-        GET "standby/status" ["ServerInfo"], Empty => standby::SiteStatus;
+        GetStandbyStatus = GET "standby/status" AnyOf ["ServerInfo"],
+            Empty => Json<standby::SiteStatus>, WithoutQuorum;
         /// Makes this site a standby, and returns a credential for its primary. Only for root.
-        PUT "standby/follow" [],
-            standby::FollowRequest => Encrypted<replication::TargetCredentials>;
+        FollowPrimary = PUT "standby/follow" Root ["ConfigUpdate"],
+            Json<standby::FollowRequest> => Encrypted<Json<replication::TargetCredentials>>;
         /// Starts copying to a standby, with the credential from `standby/follow`. Only for root.
-        PUT "standby/add" [], Encrypted<standby::AddStandbyRequest> => standby::SiteStatus;
+        AddStandby = PUT "standby/add" Root ["ConfigUpdate"],
+            Encrypted<Json<standby::AddStandbyRequest>> => Json<standby::SiteStatus>;
         /// Stores the primary's progress on the standby. Only for the credential from
         /// `standby/follow`.
-        PUT "standby/progress" [], Option<standby::SiteProgress> => standby::ProgressReceipt;
+        ReportProgress = PUT "standby/progress" Primary ["ConfigUpdate"],
+            Json<Option<standby::SiteProgress>> => Json<standby::ProgressReceipt>;
         /// Deletes a bucket that only the standby has. The body is its name. Only for root.
-        PUT "standby/discard" [], String => standby::SiteStatus;
+        DiscardStandbyBucket = PUT "standby/discard" Root ["ConfigUpdate"],
+            Json<String> => Json<standby::SiteStatus>;
         /// Makes this standby writable, and its primary read-only. A replaced primary needs
         /// `force`. `undo` ends a `standby/follow` without replacing the other site.
-        PUT "standby/promote" ["ConfigUpdate"] "force=boolean undo=boolean", Empty => standby::SiteStatus;
+        PromoteStandby { force: bool, undo: bool } = PUT "standby/promote" AnyOf ["ConfigUpdate"],
+            Empty => Json<standby::SiteStatus>;
         /// Stops copying to the standby.
-        PUT "standby/remove" ["ConfigUpdate"], Empty => standby::SiteStatus;
+        RemoveStandby = PUT "standby/remove" AnyOf ["ConfigUpdate"],
+            Empty => Json<standby::SiteStatus>;
         /// Retries the versions that failed to copy.
-        PUT "standby/retry" ["ConfigUpdate"], Empty => standby::SiteStatus;
+        RetryStandby = PUT "standby/retry" AnyOf ["ConfigUpdate"],
+            Empty => Json<standby::SiteStatus>;
     }
 
     "Status" {
         /// Describes the nodes and services.
-        GET "info" ["ServerInfo"], Empty => info::ServerInfo;
+        GetServerInfo = GET "info" AnyOf ["ServerInfo"],
+            Empty => Json<info::ServerInfo>, WithoutQuorum, DuringImport;
         /// Describes the drives.
-        GET "storageinfo" ["StorageInfo"], Empty => info::StorageInfo;
+        GetStorageInfo = GET "storageinfo" AnyOf ["StorageInfo"],
+            Empty => Json<info::StorageInfo>, WithoutQuorum, DuringImport;
         /// Returns the capacity, and the usage of each bucket.
-        GET "datausageinfo" ["DataUsageInfo"], Empty => info::DataUsage;
+        GetDataUsage = GET "datausageinfo" AnyOf ["DataUsageInfo"],
+            Empty => Json<info::DataUsage>, WithoutQuorum;
         /// Lists the conditions that need attention.
-        GET "advisor" ["ServerInfo"], Empty => advisor::Report;
+        GetAdvice: OnNodes = GET "advisor" AnyOf ["ServerInfo"],
+            Empty => Json<advisor::Report>, WithoutQuorum, DuringImport;
         /// Returns the fault-tolerance map. `node` and `drive` simulate failures. `bucket` and
         /// `key` mark the drives of an object, which needs `admin:InspectData` in addition.
-        GET "fault-tolerance" ["ServerInfo InspectData"] "node=list drive=list bucket key",
-            Empty => fault_map::FaultMap;
+        GetFaultMap {
+            nodes "node": BTreeSet<String>, drives "drive": BTreeSet<String>, bucket: Verbatim,
+            key: Verbatim
+        } = GET "fault-tolerance" AnyOf ["ServerInfo"] + ["InspectData"],
+            Empty => Json<fault_map::FaultMap>, WithoutQuorum, DuringImport;
         /// Returns the metrics of the last 60 to 86,400 seconds.
-        GET "metrics-history" ["ServerInfo Prometheus"] "seconds=integer node",
-            Empty => history::MetricsHistory;
+        GetMetricsHistory { seconds: Period, node: Option<String> }: OnNodes
+            = GET "metrics-history" AnyOf ["ServerInfo Prometheus"],
+            Empty => Json<history::MetricsHistory>, WithoutQuorum;
     }
 
     "Heal and background jobs" {
         /// Starts, polls or stops a heal job. `scope` is `BUCKET[/PREFIX]`, or empty for all
         /// buckets. With `clientToken`, returns the results since the previous poll.
-        POST "heal/{scope}" ["Heal"] "scope! clientToken forceStart=boolean forceStop=boolean",
-            Optional<heal::HealOptions> => Either<heal::HealJob, heal::HealStatus>;
+        Heal {
+            scope: Subpath, token "clientToken": Option<String>, force_start "forceStart": bool,
+            force_stop "forceStop": bool
+        }: OnNodes = POST "heal/{scope}" AnyOf ["Heal"],
+            Optional<Json<heal::HealOptions>> => Either<heal::HealJob, heal::HealStatus>;
         /// Returns the progress of drive rebuilds.
-        POST "background-heal/status" ["Heal"], Empty => heal::BackgroundHealStatus;
+        GetBackgroundHealStatus = POST "background-heal/status" AnyOf ["Heal"],
+            Empty => Json<heal::BackgroundHealStatus>, ReadOnly;
         /// Lists lost and undecidable versions.
-        GET "damage/list" ["Heal"] "bucket prefix marker", Empty => damage::DamageList;
+        ListDamage { bucket: Option<String>, prefix: OrEmpty, marker: Option<String> }
+            = GET "damage/list" AnyOf ["Heal"], Empty => Json<damage::DamageList>;
         /// Discards a damaged version, and restores the previous one. `force` also discards a
         /// version that offline drives may still restore.
-        POST "damage/revert" ["Heal"] "bucket! key! versionId force=boolean",
-            Empty => damage::DamageEntry;
+        RevertDamage {
+            bucket: Unchecked, key: Unchecked, version "versionId": Option<String>, force: bool
+        } = POST "damage/revert" AnyOf ["Heal"], Empty => Json<damage::DamageEntry>;
         /// Deletes a damaged version. `force` is as for `damage/revert`.
-        POST "damage/delete" ["Heal"] "bucket! key! versionId force=boolean",
-            Empty => damage::DamageEntry;
+        DeleteDamage {
+            bucket: Unchecked, key: Unchecked, version "versionId": Option<String>, force: bool
+        } = POST "damage/delete" AnyOf ["Heal"], Empty => Json<damage::DamageEntry>;
         /// Lists the background jobs of all nodes.
-        GET "jobs" ["Heal"], Empty => jobs::JobList;
+        ListJobs: OnNodes = GET "jobs" AnyOf ["Heal"],
+            Empty => Json<jobs::JobList>, WithoutQuorum, DuringImport;
         /// Pauses, resumes or throttles background jobs.
-        POST "jobs" ["ConfigUpdate"], jobs::ControlChange => Empty;
+        ControlJobs = POST "jobs" AnyOf ["ConfigUpdate"],
+            Json<jobs::ControlChange> => Empty, DuringImport;
     }
 
     "Nodes and updates" {
         /// Restarts, stops, freezes or unfreezes all nodes. Needs the matching action. Without
         /// `type=2` or `dry-run`, the response is empty.
-        POST "service" ["ServiceRestart ServiceStop ServiceFreeze"]
-            "action!=restart|stop|freeze|unfreeze type=2 dry-run=boolean confirm=boolean"
-            "force=boolean", Empty => service::ServiceResponse;
+        ControlService {
+            action: ServiceCommand, per_node "type": Version2,
+            flags "dry-run confirm force": RolloutFlags
+        }: OnNodes = POST "service" Selected ["ServiceRestart ServiceStop ServiceFreeze"],
+            Empty => Json<service::ServiceResponse>, OutlivesClient, DuringImport;
         /// Returns the versions of the nodes and the current rollout.
-        GET "update/status" ["ServerUpdate ServerInfo ServiceRestart"],
-            Empty => update::UpdateStatus;
+        GetUpdateStatus { flags "": ControlFlags }
+            = GET "update/status" AnyOf ["ServerUpdate ServerInfo ServiceRestart"],
+            Empty => Json<update::UpdateStatus>, WithoutQuorum, OutlivesClient, DuringImport;
         /// Starts a rolling update. Takes a bundle of up to 512 MiB, its URL, or the version of an
         /// image. `confirm` accepts downtime. `force` skips offline nodes and availability checks.
-        POST "update/start" ["ServerUpdate"]
-            "updateURL image dry-run=boolean confirm=boolean force=boolean",
-            Optional<Binary> => update::UpdateStatus;
+        StartUpdate {
+            url "updateURL": Option<String>, image: Option<String>,
+            flags "dry-run confirm force": RolloutFlags
+        } = POST "update/start" AnyOf ["ServerUpdate"],
+            Optional<Binary> => Json<update::UpdateStatus>, BundleBody, OutlivesClient;
         /// Returns to the previous release. The parameters are as for `update/start`.
-        POST "update/rollback" ["ServerUpdate"]
-            "updateURL image dry-run=boolean confirm=boolean force=boolean",
-            Optional<Binary> => update::UpdateStatus;
+        RollBackUpdate {
+            url "updateURL": Option<String>, image: Option<String>,
+            flags "dry-run confirm force": RolloutFlags
+        } = POST "update/rollback" AnyOf ["ServerUpdate"],
+            Optional<Binary> => Json<update::UpdateStatus>, BundleBody, OutlivesClient;
         /// Starts a rolling update for a MinIO client. Without `type=2`, describes only one node.
-        POST "update" ["ServerUpdate"] "updateURL type=2 dry-run=boolean",
-            Empty => Either<update::ServerUpdateResponse, update::ServerUpdateResult>;
+        StartMinioUpdate {
+            url "updateURL": OrEmpty, image: Hidden<Option<String>>, per_node "type": Version2,
+            flags "dry-run": RolloutFlags
+        } = POST "update" AnyOf ["ServerUpdate"], Empty =>
+            Either<update::ServerUpdateResponse, update::ServerUpdateResult>,
+            BundleBody, OutlivesClient;
         /// Pauses the rollout after the current node.
-        POST "update/pause" ["ServerUpdate"], Empty => update::UpdateStatus;
+        PauseUpdate { flags "": ControlFlags } = POST "update/pause" AnyOf ["ServerUpdate"],
+            Empty => Json<update::UpdateStatus>, OutlivesClient;
         /// Continues a paused or halted rollout.
-        POST "update/resume" ["ServerUpdate"] "confirm=boolean force=boolean",
-            Empty => update::UpdateStatus;
+        ResumeUpdate { flags "confirm force": ControlFlags }
+            = POST "update/resume" AnyOf ["ServerUpdate"],
+            Empty => Json<update::UpdateStatus>, OutlivesClient;
         /// Ends the rollout after the current node.
-        POST "update/cancel" ["ServerUpdate"], Empty => update::UpdateStatus;
+        CancelUpdate { flags "": ControlFlags } = POST "update/cancel" AnyOf ["ServerUpdate"],
+            Empty => Json<update::UpdateStatus>, OutlivesClient;
         /// Enables the formats of the running release, which rules out a rollback.
-        POST "update/finalize" ["ServerUpdate"], Empty => update::UpdateStatus;
+        FinalizeUpdate { flags "": ControlFlags } = POST "update/finalize" AnyOf ["ServerUpdate"],
+            Empty => Json<update::UpdateStatus>, OutlivesClient;
         /// Takes a node out of service.
-        POST "node/drain" ["ServiceRestart"] "node! confirm=boolean force=boolean",
-            Empty => update::UpdateStatus;
+        DrainNode { node: Node, flags "confirm force": ControlFlags }
+            = POST "node/drain" AnyOf ["ServiceRestart"],
+            Empty => Json<update::UpdateStatus>, OutlivesClient;
         /// Returns a node to service.
-        POST "node/undrain" ["ServiceRestart"] "node!", Empty => update::UpdateStatus;
+        UndrainNode { node: Node, flags "": ControlFlags }
+            = POST "node/undrain" AnyOf ["ServiceRestart"],
+            Empty => Json<update::UpdateStatus>, OutlivesClient;
         /// Returns the state of the node CA on each node.
-        GET "node-ca/status" ["ServerInfo"], Empty => node_ca::NodeCaStatus;
+        GetNodeCaStatus = GET "node-ca/status" AnyOf ["ServerInfo"],
+            Empty => Json<node_ca::NodeCaStatus>;
         /// Starts a rotation of the node CA. Returns 409 during a rotation. Only for root.
-        POST "node-ca/rotate" [] "revokeSessions=boolean", Empty => node_ca::NodeCaStatus;
+        RotateNodeCa { revoke_sessions "revokeSessions": bool }
+            = POST "node-ca/rotate" Root ["ConfigUpdate"], Empty => Json<node_ca::NodeCaStatus>;
         /// Returns which nodes have the current cluster secret, and which have left with it.
-        GET "secret/status" ["ServerInfo"], Empty => secret::SecretStatus;
+        GetSecretStatus: OnNodes = GET "secret/status" AnyOf ["ServerInfo"],
+            Empty => Json<secret::SecretStatus>;
         /// Replaces the cluster secret, root's secret key, the node CA, the session keys and the
         /// built-in master keys. Complete once `secret/status` reports it. Only for root.
-        POST "secret/rotate" [],
-            Encrypted<secret::RotateSecretRequest> => secret::RemainingCredentials;
+        RotateSecret: OnNodes = POST "secret/rotate" Root ["ConfigUpdate"],
+            Encrypted<Json<secret::RotateSecretRequest>> =>
+            Json<secret::RemainingCredentials>, OutlivesClient;
     }
 
     "Layout" {
         /// Describes the drives and the progress of moves.
-        GET "layout/status" ["ServerInfo Decommission"], Empty => layout::LayoutStatus;
+        GetLayoutStatus = GET "layout/status" AnyOf ["ServerInfo Decommission"],
+            Empty => Json<layout::LayoutStatus>, WithoutQuorum, DuringImport;
         /// Registers spare or witness drives, and their nodes. Only for root.
-        POST "layout/add" [], layout::LayoutAddition => Empty;
+        AddDrives = POST "layout/add" Root ["Decommission"],
+            Json<layout::LayoutAddition> => Empty, DuringImport;
         /// Returns the effect of a change without making it.
-        POST "layout/plan" ["Decommission"], layout::LayoutEdits => layout::LayoutPlan;
+        PlanLayout = POST "layout/plan" AnyOf ["Decommission"],
+            Json<layout::LayoutEdits> => Json<layout::LayoutPlan>, DuringImport;
         /// Plans a change and starts its moves. Needs `force` if it lowers fault tolerance.
-        POST "layout/apply" ["Decommission"] "force=boolean",
-            layout::LayoutEdits => layout::LayoutPlan;
+        ApplyLayout { force: bool } = POST "layout/apply" AnyOf ["Decommission"],
+            Json<layout::LayoutEdits> => Json<layout::LayoutPlan>, DuringImport;
         /// Drops the remaining moves, or reverses a change of width.
-        POST "layout/cancel" ["Decommission"], Empty => Empty;
+        CancelLayout = POST "layout/cancel" AnyOf ["Decommission"], Empty => Empty, DuringImport;
         /// Removes unused drives permanently. With `force`, which only root may set, it removes
         /// offline drives that still hold data.
-        POST "layout/remove" ["Decommission"] "force=boolean", layout::LayoutRemoval => Empty;
+        RemoveDrives { force: bool } = POST "layout/remove" AnyOf ["Decommission"],
+            Json<layout::LayoutRemoval> => Empty, DuringImport;
         /// Describes the parity of the stored objects.
-        GET "parity/status" ["ServerInfo ConfigUpdate"], Empty => parity::ParityStatus;
+        GetParityStatus = GET "parity/status" AnyOf ["ServerInfo ConfigUpdate"],
+            Empty => Json<parity::ParityStatus>;
         /// Starts to give all stored objects the configured parity. Needs `force` to lower it.
-        POST "parity/apply" ["ConfigUpdate"] "force=boolean dry-run=boolean",
-            Empty => parity::ParityPlan;
+        ApplyParity { force: bool, dry_run "dry-run": CautionFlag }
+            = POST "parity/apply" AnyOf ["ConfigUpdate"], Empty => Json<parity::ParityPlan>;
     }
 
     "Import from MinIO" {
         /// Describes the import of the MinIO drives that the deployment was started on.
-        GET "import/status" ["ConfigUpdate"], Empty => import::ImportStatus;
+        GetImportStatus = GET "import/status" AnyOf ["ConfigUpdate"],
+            Empty => Json<import::ImportStatus>, DuringImport;
         /// Accepts the loss of what the status lists. `list` must be its current `listId`.
-        POST "import/accept" ["ConfigUpdate"] "list!", Empty => Empty;
+        AcceptImport { list: Unchecked } = POST "import/accept" AnyOf ["ConfigUpdate"],
+            Empty => Empty, DuringImport;
         /// Starts another pass. Once clients are served, it keeps their changes.
-        POST "import/repeat" ["ConfigUpdate"] "apply-lifecycle=boolean accept-differences=boolean",
-            Empty => Empty;
+        RepeatImport {
+            apply_lifecycle "apply-lifecycle": bool, accept_differences "accept-differences": bool
+        } = POST "import/repeat" AnyOf ["ConfigUpdate"], Empty => Empty, DuringImport;
         /// Starts to delete MinIO's files. If something is missing, `discard` must be the `listId`.
-        POST "import/free" ["ConfigUpdate"] "discard", Empty => Empty;
+        FreeImport { discard: OrEmpty } = POST "import/free" AnyOf ["ConfigUpdate"],
+            Empty => Empty, DuringImport;
     }
 
     "Decommission and rebalance" {
         /// Describes all drive groups as pools.
-        GET "pools/list" ["ServerInfo Decommission"], Empty => Vec<pools::PoolStatus>;
+        ListPools = GET "pools/list" AnyOf ["ServerInfo Decommission"],
+            Empty => Json<Vec<pools::PoolStatus>>, WithoutQuorum;
         /// Describes a drive group.
-        GET "pools/status" ["ServerInfo Decommission"] "pool!", Empty => pools::PoolStatus;
+        GetPool { pool: String } = GET "pools/status" AnyOf ["ServerInfo Decommission"],
+            Empty => Json<pools::PoolStatus>;
         /// Drains a drive group, and changes the width if the remaining drives need that.
-        POST "pools/decommission" ["Decommission"] "pool!", Empty => Empty;
+        Decommission { pool: String } = POST "pools/decommission" AnyOf ["Decommission"],
+            Empty => Empty;
         /// Returns a draining or drained group to service.
-        POST "pools/cancel" ["Decommission"] "pool!", Empty => Empty;
+        CancelDecommission { pool: String } = POST "pools/cancel" AnyOf ["Decommission"],
+            Empty => Empty;
         /// Applies a layout plan without edits.
-        POST "rebalance/start" ["Rebalance"], Empty => pools::RebalanceStarted;
+        StartRebalance = POST "rebalance/start" AnyOf ["Rebalance"],
+            Empty => Json<pools::RebalanceStarted>;
         /// Returns the progress of rebalancing.
-        GET "rebalance/status" ["Rebalance"], Empty => pools::RebalanceStatus;
+        GetRebalanceStatus = GET "rebalance/status" AnyOf ["Rebalance"],
+            Empty => Json<pools::RebalanceStatus>;
         /// Drops the remaining moves. Fails during a drain or a change of width.
-        POST "rebalance/stop" ["Rebalance"], Empty => Empty;
+        StopRebalance = POST "rebalance/stop" AnyOf ["Rebalance"], Empty => Empty;
     }
 
     "Master keys" {
         /// Returns the state of the key source.
-        GET "kms/v1/status" ["kms:Status"], Empty => kms::KmsStatus;
+        GetKmsStatus = GET "kms/v1/status" AnyOf ["kms:Status"], Empty => Json<kms::KmsStatus>;
         /// Counts this node's requests to the key source.
-        GET "kms/v1/metrics" ["kms:Metrics"], Empty => kms::KmsMetrics;
+        GetKmsMetrics = GET "kms/v1/metrics" AnyOf ["kms:Metrics"], Empty => Json<kms::KmsMetrics>;
         /// Lists the KMS routes.
-        GET "kms/v1/apis" ["kms:API"], Empty => Vec<kms::KmsRoute>;
+        ListKmsRoutes = GET "kms/v1/apis" AnyOf ["kms:API"], Empty => Json<Vec<kms::KmsRoute>>;
         /// Returns the server's version.
-        GET "kms/v1/version" ["kms:Version"], Empty => kms::KmsVersion;
+        GetKmsVersion = GET "kms/v1/version" AnyOf ["kms:Version"], Empty => Json<kms::KmsVersion>;
         /// Lists the master keys whose names start with a pattern.
-        GET "kms/v1/key/list" ["kms:ListKeys"] "pattern", Empty => Vec<kms::MasterKeyInfo>;
+        ListMasterKeys { pattern: OrEmpty } = GET "kms/v1/key/list" AnyOf ["kms:ListKeys"],
+            Empty => Json<Vec<kms::MasterKeyInfo>>;
         /// Creates a master key.
-        POST "kms/v1/key/create" ["kms:CreateKey"] "key-id", Empty => Empty;
+        CreateMasterKey { key "key-id": Option<String> }
+            = POST "kms/v1/key/create" AnyOf ["kms:CreateKey"], Empty => Empty;
         /// Creates a new version of a master key.
-        POST "kms/v1/key/rotate" ["kms:RotateKey"] "key-id", Empty => Empty;
+        RotateMasterKey { key "key-id": Option<String> }
+            = POST "kms/v1/key/rotate" AnyOf ["kms:RotateKey"], Empty => Empty;
         /// Tests encryption and decryption with a master key.
-        GET "kms/v1/key/status" ["kms:KeyStatus"] "key-id", Empty => kms::MasterKeyStatus;
+        ProbeMasterKey { key "key-id": Option<String> }
+            = GET "kms/v1/key/status" AnyOf ["kms:KeyStatus"], Empty => Json<kms::MasterKeyStatus>;
         /// Older form of `/minio/kms/v1/status`.
-        POST "kms/status" ["KMSKeyStatus"], Empty => kms::KmsStatus;
+        GetKmsStatusAsAdmin = POST "kms/status" AnyOf ["KMSKeyStatus"],
+            Empty => Json<kms::KmsStatus>;
         /// Older form of `/minio/kms/v1/key/create`.
-        POST "kms/key/create" ["KMSCreateKey"] "key-id", Empty => Empty;
+        CreateMasterKeyAsAdmin { key "key-id": Option<String> }
+            = POST "kms/key/create" AnyOf ["KMSCreateKey"], Empty => Empty;
         /// Older form of `/minio/kms/v1/key/status`.
-        GET "kms/key/status" ["KMSKeyStatus"] "key-id", Empty => kms::MasterKeyStatus;
+        ProbeMasterKeyAsAdmin { key "key-id": Option<String> }
+            = GET "kms/key/status" AnyOf ["KMSKeyStatus"], Empty => Json<kms::MasterKeyStatus>;
     }
 
     "Batch jobs" {
         /// Starts a job that re-wraps object keys with the latest master key versions.
-        POST "kms/rewrap" ["StartBatchJob"], Empty => batch::JobSummary;
+        StartRewrap = POST "kms/rewrap" AnyOf ["StartBatchJob"], Empty => Json<batch::JobSummary>;
         /// Starts a `keyrotate` job.
-        POST "start-job" ["StartBatchJob"], Yaml => batch::JobSummary;
+        StartBatchJob = POST "start-job" AnyOf ["StartBatchJob"], Yaml => Json<batch::JobSummary>;
         /// Lists batch jobs.
-        GET "list-jobs" ["ListBatchJobs"] "jobType", Empty => batch::JobList;
+        ListBatchJobs { kind "jobType": OrEmpty } = GET "list-jobs" AnyOf ["ListBatchJobs"],
+            Empty => Json<batch::JobList>;
         /// Returns the progress of a batch job.
-        GET "status-job" ["ListBatchJobs"] "jobId!", Empty => batch::JobStatus;
+        GetBatchJobStatus { id "jobId": Unchecked } = GET "status-job" AnyOf ["ListBatchJobs"],
+            Empty => Json<batch::JobStatus>;
         /// Returns the definition of a batch job.
-        GET "describe-job" ["DescribeBatchJob"] "jobId!", Empty => Yaml;
+        DescribeBatchJob { id "jobId": Unchecked } = GET "describe-job" AnyOf ["DescribeBatchJob"],
+            Empty => Yaml;
         /// Cancels a batch job.
-        DELETE "cancel-job" ["CancelBatchJob"] "id!", Empty => NoContent;
+        CancelBatchJob { id: Unchecked } = DELETE "cancel-job" AnyOf ["CancelBatchJob"],
+            Empty => NoContent;
     }
 
     "Diagnostics" {
         /// Streams trace events of the selected kinds. `err` selects failures, and `threshold` a
         /// minimum duration such as `100ms`.
-        GET "trace" ["ServerTrace"]
-            "err=boolean threshold all=boolean s3=boolean internal=boolean storage=boolean"
-            "scanner=boolean healing=boolean rebalance=boolean bootstrap=boolean kms=boolean",
-            Empty => Lines<diagnostics::TraceEntry>;
+        StreamTrace {
+            errors_only "err": bool, threshold: Option<Duration>,
+            kinds "all s3 internal storage scanner healing rebalance bootstrap kms": OtherFlags
+        } = GET "trace" AnyOf ["ServerTrace"],
+            Empty => Lines<Json<diagnostics::TraceEntry>>, DuringImport;
         /// Streams log lines, starting with the last `limit` of each node.
-        GET "log" ["ConsoleLog"] "node limit=integer", Empty => Lines<diagnostics::LogEntry>;
+        StreamLogs { node: Option<String>, limit: Option<u64> } = GET "log" AnyOf ["ConsoleLog"],
+            Empty => Lines<Json<diagnostics::LogEntry>>, WithoutQuorum, DuringImport;
         /// Streams `n` samples of node metrics, in the format of `mc support top`.
-        GET "metrics" ["ServerInfo"]
-            "types=integer n=integer interval hosts disks by-jobID by-host=boolean by-disk=boolean",
-            Empty => Lines<Object>;
+        StreamMetrics {
+            types: Option<u32>, count "n": Option<u32>, interval: Option<Duration>,
+            nodes "hosts": CommaList, drives "disks": CommaList, job "by-jobID": OrEmpty,
+            by_node "by-host": bool, by_drive "by-disk": bool
+        }: OnNodes = GET "metrics" AnyOf ["ServerInfo"],
+            Empty => Lines<Json<Object>>, WithoutQuorum;
         /// Lists the keys that have been locked the longest.
-        GET "top/locks" ["TopLocksInfo"] "count=integer", Empty => Vec<diagnostics::LockEntry>;
+        ListLocks { count: Count }: OnNodes = GET "top/locks" AnyOf ["TopLocksInfo"],
+            Empty => Json<Vec<diagnostics::LockEntry>>;
         /// Succeeds if none of the comma-separated paths is locked. Never breaks a lock.
-        POST "force-unlock" ["ForceUnlock"] "paths", Empty => Empty;
+        ForceUnlock { paths: CommaList } = POST "force-unlock" AnyOf ["ForceUnlock"],
+            Empty => Empty;
         /// Returns a health report, in the format of `mc support diag`.
-        GET "healthinfo" ["OBDInfo"] "anonymize=standard|strict", Empty => Lines<Object>;
+        GetHealthInfo { anonymize: Anonymize } = GET "healthinfo" AnyOf ["OBDInfo"],
+            Empty => Lines<Json<Object>>;
         /// Alias of `healthinfo`.
-        GET "obdinfo" ["OBDInfo"] "anonymize=standard|strict", Empty => Lines<Object>;
+        GetObdInfo { anonymize: Anonymize } = GET "obdinfo" AnyOf ["OBDInfo"],
+            Empty => Lines<Json<Object>>;
         /// Measures object writes and reads.
-        POST "speedtest/object" ["OBDInfo"]
-            "size=integer concurrent=integer duration autotune=boolean",
+        TestObjects {
+            size: Option<u64>, concurrency "concurrent": Option<u64>, duration: Option<Duration>,
+            autotune: bool
+        }: OnNodes = POST "speedtest/object" AnyOf ["OBDInfo"],
             Empty => SpeedTest<speed_test::ObjectSpeed>;
         /// Alias of `speedtest/object`.
-        POST "speedtest" ["OBDInfo"] "size=integer concurrent=integer duration autotune=boolean",
-            Empty => SpeedTest<speed_test::ObjectSpeed>;
+        TestSpeed {
+            size: Option<u64>, concurrency "concurrent": Option<u64>, duration: Option<Duration>,
+            autotune: bool
+        } = POST "speedtest" AnyOf ["OBDInfo"], Empty => SpeedTest<speed_test::ObjectSpeed>;
         /// Measures the throughput of each drive.
-        POST "speedtest/drive" ["OBDInfo"] "filesize=integer blocksize=integer serial=boolean",
+        TestDrives {
+            size "filesize": Option<u64>, block_size "blocksize": Option<u64>, serial: bool
+        }: OnNodes = POST "speedtest/drive" AnyOf ["OBDInfo"],
             Empty => SpeedTest<speed_test::NodeDriveSpeed>;
         /// Measures the throughput between nodes.
-        POST "speedtest/net" ["OBDInfo"] "duration", Empty => SpeedTest<speed_test::NetworkSpeed>;
+        TestNetwork { duration: Option<Duration> }: OnNodes
+            = POST "speedtest/net" AnyOf ["OBDInfo"], Empty => SpeedTest<speed_test::NetworkSpeed>;
         /// Discards the body, so that a client can measure its upload speed.
-        POST "speedtest/client/devnull" ["BandwidthMonitor"], Optional<Binary> => Empty;
+        DiscardUpload = POST "speedtest/client/devnull" AnyOf ["BandwidthMonitor"],
+            Optional<Binary> => Empty, DiscardsBody;
         /// Returns the server's overhead for that upload as `dur`, which is always 0.
-        POST "speedtest/client/devnull/extratime" ["BandwidthMonitor"], Empty => Object;
+        GetUploadOverhead = POST "speedtest/client/devnull/extratime" AnyOf ["BandwidthMonitor"],
+            Empty => Json<Object>;
         /// Profiles all nodes for a duration such as `10s`.
-        POST "profile" ["Profiling"] "duration", Empty => Zip;
+        Profile { duration: Option<Duration> }: OnNodes = POST "profile" AnyOf ["Profiling"],
+            Empty => Zip;
         /// Starts profiling. Returns `nodeName`, `success` and `error` for each node.
-        POST "profiling/start" ["Profiling"], Empty => Vec<Object>;
+        StartProfiling = POST "profiling/start" AnyOf ["Profiling"], Empty => Json<Vec<Object>>;
         /// Stops profiling, and returns the profiles.
-        GET "profiling/download" ["Profiling"], Empty => Zip;
+        StopProfiling = GET "profiling/download" AnyOf ["Profiling"], Empty => Zip;
         /// Returns each drive's records of an object, in the format of `mc support inspect`.
         /// `volume` is the bucket, and `file` the key.
-        GET "inspect-data" ["InspectData"] "volume! file!", Empty => Binary;
+        Inspect { bucket "volume": Unchecked, key "file": Unchecked }
+            = GET "inspect-data" AnyOf ["InspectData"], Empty => Binary;
         /// Like `GET inspect-data`, with the parameters in the body.
-        POST "inspect-data" ["InspectData"], Form => Binary;
+        InspectWithForm = POST "inspect-data" AnyOf ["InspectData"], Form => Binary;
     }
-};
+}

@@ -1,129 +1,104 @@
 //! The routes of bulk jobs. They need no permission of their own, because every request of a job is
 //! authorized like one of its caller (decision 0093).
 
-use admin_types::bulk::{BulkJobList, BulkJobStatus, BulkRequest, BulkState};
+use admin_types::bulk::{BulkJobList, BulkJobStatus, BulkPreview, BulkRequest, BulkState};
 use admin_types::jobs::JobKind;
+use admin_types::routes;
+use admin_types::routes::parameters::invalid_argument;
 use auth::Action;
 use cluster_state::{
     BulkChange, BulkJob, Command, Credential, JobCaller, Principal, ROOT_PRINCIPAL, State,
 };
-use http::Method;
-use s3_types::{ErrorCode, Query, S3Error};
+use s3_types::{ErrorCode, S3Error};
 
 use crate::context::AdminContext;
 use crate::context::delegation::CredentialLimits;
 use crate::context::read_only::check_not_standby;
-use crate::request::invalid_argument;
-use crate::response::{AdminResponse, json_response};
+use crate::handler::Handler;
 
-/// An operation on bulk jobs.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum BulkOp {
-    Preview { after: String },
-    Start,
-    List { all: bool },
-    Status { id: String },
-    Cancel { id: String },
-    Resume { id: String, continue_on_error: bool },
+impl Handler for routes::PreviewBulkJob {
+    async fn handle(self, ctx: &AdminContext) -> Result<BulkPreview, S3Error> {
+        ctx.bulk
+            .preview(&read_request(ctx)?, &job_caller(ctx), Some(&self.after))
+            .await
+    }
 }
 
-impl BulkOp {
-    pub(crate) fn parse(method: &Method, path: &str, query: &Query) -> Option<Self> {
-        let text = |name| query.value(name).unwrap_or_default().to_owned();
-        Some(match (method.as_str(), path) {
-            ("POST", "bulk-jobs/preview") => Self::Preview {
-                after: text("after"),
-            },
-            ("POST", "bulk-jobs") => Self::Start,
-            ("GET", "bulk-jobs") => Self::List {
-                all: text("all") == "true",
-            },
-            ("GET", "bulk-jobs/status") => Self::Status { id: text("id") },
-            ("POST", "bulk-jobs/cancel") => Self::Cancel { id: text("id") },
-            ("POST", "bulk-jobs/resume") => Self::Resume {
-                id: text("id"),
-                continue_on_error: text("continueOnError") == "true",
-            },
-            _ => return None,
-        })
+impl Handler for routes::GetBulkJob {
+    async fn handle(self, ctx: &AdminContext) -> Result<BulkJobStatus, S3Error> {
+        let (id, job) = find(&self.id, Some(Action::ListBatchJobs), ctx)?;
+        Ok(describe(id, job, &ctx.state))
     }
+}
 
-    pub(crate) async fn handle(self, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-        let key = ctx.state.identities.service_accounts.get(ctx.access_key());
-        if key.is_some_and(|key| key.has_link_name()) {
-            return Err(ErrorCode::AccessDenied.into());
-        }
-        let caller = job_caller(ctx);
-        let (id, change) = match self {
-            Self::Preview { after } => {
-                let request = read_request(ctx)?;
-                return json_response(&ctx.bulk.preview(&request, &caller, Some(&after)).await?);
-            }
-            Self::List { all } => return json_response(&list(all, ctx)?),
-            Self::Status { id } => {
-                let (id, job) = find(&id, Some(Action::ListBatchJobs), ctx)?;
-                return json_response(&describe(id, job, &ctx.state));
-            }
-            Self::Start => {
-                let request = read_request(ctx)?;
-                check_not_standby(ctx)?;
-                ctx.bulk.preview(&request, &caller, None).await?;
-                let id = getrandom::u64().map_err(|_| ErrorCode::InternalError)?;
-                (id, BulkChange::Start { request, caller })
-            }
-            Self::Cancel { id } => (
-                find(&id, Some(Action::CancelBatchJob), ctx)?.0,
-                BulkChange::Cancel,
-            ),
-            // Not for administrators: the job would continue with their permissions.
-            Self::Resume {
-                id,
-                continue_on_error,
-            } => {
-                let (id, job) = find(&id, None, ctx)?;
-                if job.caller.has_policy && job.caller.credential.access_key != ctx.access_key() {
-                    let message = format!(
-                        "The job was started by the access key {}, which has its own policy. Resume \
-                         it with that key, or start a new job.",
-                        job.caller.credential.access_key
-                    );
-                    return Err(S3Error::new(ErrorCode::AccessDenied, message));
-                }
-                if !matches!(job.state, BulkState::Stopped | BulkState::Cancelled) {
-                    return Err(invalid_argument(
-                        "Only a stopped or cancelled job can be resumed.",
-                    ));
-                }
-                (
-                    id,
-                    BulkChange::Resume {
-                        caller,
-                        continue_on_error,
-                    },
-                )
-            }
-        };
-        let command = Command::BulkJob {
-            id,
-            change: Box::new(change),
-            now_ms: ctx.now.as_millis(),
-        };
-        ctx.propose(command)
-            .await
-            .map_err(|error| match error.code {
-                ErrorCode::SlowDown => S3Error::new(
-                    ErrorCode::OperationAborted,
-                    "Too many jobs are running. Wait for one to end, or cancel it.",
-                ),
-                _ => error,
-            })?;
-        let state = ctx.cluster_state.view();
-        let job = state
-            .bulk_jobs
-            .get(&id)
-            .ok_or(ErrorCode::XMinioAdminNoSuchJob)?;
-        json_response(&describe(id, job, &state))
+impl Handler for routes::StartBulkJob {
+    async fn handle(self, ctx: &AdminContext) -> Result<BulkJobStatus, S3Error> {
+        let (request, caller) = (read_request(ctx)?, job_caller(ctx));
+        check_not_standby(ctx)?;
+        ctx.bulk.preview(&request, &caller, None).await?;
+        let id = getrandom::u64().map_err(|_| ErrorCode::InternalError)?;
+        propose(id, BulkChange::Start { request, caller }, ctx).await
     }
+}
+
+impl Handler for routes::CancelBulkJob {
+    async fn handle(self, ctx: &AdminContext) -> Result<BulkJobStatus, S3Error> {
+        let (id, _) = find(&self.id, Some(Action::CancelBatchJob), ctx)?;
+        propose(id, BulkChange::Cancel, ctx).await
+    }
+}
+
+impl Handler for routes::ResumeBulkJob {
+    async fn handle(self, ctx: &AdminContext) -> Result<BulkJobStatus, S3Error> {
+        // Not for administrators: the job would continue with their permissions.
+        let (id, job) = find(&self.id, None, ctx)?;
+        if job.caller.has_policy && job.caller.credential.access_key != ctx.access_key() {
+            let message = format!(
+                "The job was started by the access key {}, which has its own policy. Resume \
+                 it with that key, or start a new job.",
+                job.caller.credential.access_key
+            );
+            return Err(S3Error::new(ErrorCode::AccessDenied, message));
+        }
+        if !matches!(job.state, BulkState::Stopped | BulkState::Cancelled) {
+            return Err(invalid_argument(
+                "Only a stopped or cancelled job can be resumed.",
+            ));
+        }
+        let change = BulkChange::Resume {
+            caller: job_caller(ctx),
+            continue_on_error: self.continue_on_error,
+        };
+        propose(id, change, ctx).await
+    }
+}
+
+/// Changes a job, and returns its new status.
+async fn propose(
+    id: u64,
+    change: BulkChange,
+    ctx: &AdminContext,
+) -> Result<BulkJobStatus, S3Error> {
+    let command = Command::BulkJob {
+        id,
+        change: Box::new(change),
+        now_ms: ctx.now.as_millis(),
+    };
+    ctx.propose(command)
+        .await
+        .map_err(|error| match error.code {
+            ErrorCode::SlowDown => S3Error::new(
+                ErrorCode::OperationAborted,
+                "Too many jobs are running. Wait for one to end, or cancel it.",
+            ),
+            _ => error,
+        })?;
+    let state = ctx.cluster_state.view();
+    let job = state
+        .bulk_jobs
+        .get(&id)
+        .ok_or(ErrorCode::XMinioAdminNoSuchJob)?;
+    Ok(describe(id, job, &state))
 }
 
 fn read_request(ctx: &AdminContext) -> Result<BulkRequest, S3Error> {
@@ -183,20 +158,23 @@ fn find<'a>(
         })
 }
 
-fn list(all: bool, ctx: &AdminContext) -> Result<BulkJobList, S3Error> {
-    if all {
-        ctx.authorize(Action::ListBatchJobs)?;
+impl Handler for routes::ListBulkJobs {
+    async fn handle(self, ctx: &AdminContext) -> Result<BulkJobList, S3Error> {
+        let all = self.all;
+        if all {
+            ctx.authorize(Action::ListBatchJobs)?;
+        }
+        let visible = ctx
+            .state
+            .bulk_jobs
+            .iter()
+            .filter(|(_, job)| all || is_owner(job, ctx));
+        let mut jobs: Vec<_> = visible
+            .map(|(id, job)| describe(*id, job, &ctx.state))
+            .collect();
+        jobs.sort_by_key(|job| std::cmp::Reverse(job.started_ms));
+        Ok(BulkJobList { jobs })
     }
-    let visible = ctx
-        .state
-        .bulk_jobs
-        .iter()
-        .filter(|(_, job)| all || is_owner(job, ctx));
-    let mut jobs: Vec<_> = visible
-        .map(|(id, job)| describe(*id, job, &ctx.state))
-        .collect();
-    jobs.sort_by_key(|job| std::cmp::Reverse(job.started_ms));
-    Ok(BulkJobList { jobs })
 }
 
 fn describe(id: u64, job: &BulkJob, state: &State) -> BulkJobStatus {

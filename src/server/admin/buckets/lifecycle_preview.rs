@@ -3,102 +3,110 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use admin_api::AdminContext;
-use admin_api::response::{AdminResponse, json_response};
 use admin_types::lifecycle::{DryRunReport, PlannedAction};
+use admin_types::routes;
+use admin_types::routes::parameters::parse_bucket;
 use auth::{Action, ConditionValues, Resource};
 use maintenance::store_versioning;
 use s3_types::{ErrorCode, S3Error, parse_lifecycle};
 use store::{DueKey, ExpiryScan, ScanPosition, Store};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
-use types::{BucketName, ObjectKey};
+use types::ObjectKey;
 
-use super::ClusterAdmin;
+use crate::context::AdminContext;
+use crate::handler::Handler;
+use crate::handler::access::{Access, Caller};
 
 /// A request starts no further page after this long, because it occupies one of the few slots for
 /// admin requests.
 const REQUEST_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// Reports what the rules in the request body would change in `days_ahead` days, from `marker` on.
-///
-/// The report names keys, so the caller must also be allowed to list what the rules cover. A
-/// tag filter reveals tags, and so needs the permission to read them.
-pub(super) async fn dry_run(
-    name: BucketName,
-    marker: Option<String>,
-    days_ahead: u32,
-    admin: &ClusterAdmin,
-    ctx: &AdminContext,
-) -> Result<AdminResponse, S3Error> {
-    // The scan can reach every key, as a listing with an empty prefix does.
-    let mut keys = ConditionValues::default();
-    keys.set("s3:prefix", "");
-    let requester = ctx.requester.with_keys(&keys);
-    let authorize = |action| {
-        let resource = Resource::Bucket(name.clone());
-        requester.authorize(&ctx.state, action, resource)
-    };
-    authorize(Action::ListBucketVersions)?;
-    let bucket = ctx.state.buckets.get(name.as_str());
-    let bucket = bucket.ok_or(ErrorCode::NoSuchBucket)?;
-    let rules = parse_lifecycle(&ctx.body)?;
-    if !rules.upload_prefixes().is_empty() {
-        authorize(Action::ListBucketMultipartUploads)?;
+impl Handler for routes::DryRunLifecycle {
+    fn validate(&self) -> Result<(), S3Error> {
+        parse_bucket(&self.bucket).map(drop)
     }
-    for rule in rules.iter().filter(|rule| !rule.filter.tags.is_empty()) {
-        // Only a resource that covers the whole prefix matches this key.
-        let key = ObjectKey::parse(&format!("{}*", rule.filter.key_prefix()));
-        let objects = Resource::Object(
-            name.clone(),
-            key.or_else(|_| ObjectKey::parse("*"))
-                .map_err(|_| ErrorCode::InternalError)?,
-        );
-        let noncurrent = rule.noncurrent.map(|_| Action::GetObjectVersionTagging);
-        for action in noncurrent.into_iter().chain([Action::GetObjectTagging]) {
-            ctx.requester.yield_if_busy().await;
-            ctx.requester
-                .authorize(&ctx.state, action, objects.clone())?;
-            let set = ctx.requester.policy_set(&ctx.state, &objects)?;
-            let user = ctx.requester.identity().user();
-            let prefix = format!("{name}/{}", rule.filter.key_prefix());
-            let mut policies = set.user.iter().chain(&set.bucket).chain(&set.inline);
-            if policies.any(|policy| policy.may_deny_below(user, action, &prefix)) {
-                let message = format!(
-                    "A policy may deny {} below {prefix}. Preview a rule with another prefix, or \
-                     without tags.",
-                    action.as_str()
-                );
-                return Err(S3Error::new(ErrorCode::AccessDenied, message));
+
+    fn refine(&self, _: &Caller<'_>, access: &mut Access) {
+        access.set_bucket(&self.bucket);
+    }
+
+    /// The report names keys, so the caller must also be allowed to list what the rules cover. A
+    /// tag filter reveals tags, and so needs the permission to read them.
+    async fn handle(self, ctx: &AdminContext) -> Result<DryRunReport, S3Error> {
+        let admin = &ctx.admin;
+        let name = parse_bucket(&self.bucket)?;
+        // The scan can reach every key, as a listing with an empty prefix does.
+        let mut keys = ConditionValues::default();
+        keys.set("s3:prefix", "");
+        let requester = ctx.requester.with_keys(&keys);
+        let authorize = |action| {
+            let resource = Resource::Bucket(name.clone());
+            requester.authorize(&ctx.state, action, resource)
+        };
+        authorize(Action::ListBucketVersions)?;
+        let bucket = ctx.state.buckets.get(name.as_str());
+        let bucket = bucket.ok_or(ErrorCode::NoSuchBucket)?;
+        let rules = parse_lifecycle(&ctx.body)?;
+        if !rules.upload_prefixes().is_empty() {
+            authorize(Action::ListBucketMultipartUploads)?;
+        }
+        for rule in rules.iter().filter(|rule| !rule.filter.tags.is_empty()) {
+            // Only a resource that covers the whole prefix matches this key.
+            let key = ObjectKey::parse(&format!("{}*", rule.filter.key_prefix()));
+            let objects = Resource::Object(
+                name.clone(),
+                key.or_else(|_| ObjectKey::parse("*"))
+                    .map_err(|_| ErrorCode::InternalError)?,
+            );
+            let noncurrent = rule.noncurrent.map(|_| Action::GetObjectVersionTagging);
+            for action in noncurrent.into_iter().chain([Action::GetObjectTagging]) {
+                ctx.requester.yield_if_busy().await;
+                ctx.requester
+                    .authorize(&ctx.state, action, objects.clone())?;
+                let set = ctx.requester.policy_set(&ctx.state, &objects)?;
+                let user = ctx.requester.identity().user();
+                let prefix = format!("{name}/{}", rule.filter.key_prefix());
+                let mut policies = set.user.iter().chain(&set.bucket).chain(&set.inline);
+                if policies.any(|policy| policy.may_deny_below(user, action, &prefix)) {
+                    let message = format!(
+                        "A policy may deny {} below {prefix}. Preview a rule with another prefix, or \
+                         without tags.",
+                        action.as_str()
+                    );
+                    return Err(S3Error::new(ErrorCode::AccessDenied, message));
+                }
             }
         }
+        let store = Arc::clone(&admin.node.store);
+        let start = Some(ScanPosition::default());
+        let position = self
+            .marker
+            .map_or(start, |marker| ScanPosition::parse(&marker));
+        let scan = ExpiryScan {
+            bucket: bucket.id(),
+            versioning: store_versioning(bucket.versioning),
+            rules,
+            clock: store
+                .expirer()
+                .clock()
+                .ok_or(ErrorCode::ServiceUnavailable)?
+                .after_days(self.days_ahead.unwrap_or(0)),
+            set: None,
+            position: position.ok_or(ErrorCode::XMinioAdminInvalidArgument)?,
+        };
+        // The caller chooses the rules and the versions, so one key can take seconds to evaluate.
+        let (_cancel_on_drop, cancelled) = oneshot::channel::<()>();
+        let scan = async move {
+            tokio::select! {
+                biased;
+                _ = cancelled => None,
+                report = evaluate(&store, scan) => Some(report),
+            }
+        };
+        let report = ctx.run_blocking(|| Handle::current().block_on(scan)).await;
+        report.ok_or(ErrorCode::InternalError)?
     }
-    let store = Arc::clone(&admin.node.store);
-    let start = Some(ScanPosition::default());
-    let position = marker.map_or(start, |marker| ScanPosition::parse(&marker));
-    let scan = ExpiryScan {
-        bucket: bucket.id(),
-        versioning: store_versioning(bucket.versioning),
-        rules,
-        clock: store
-            .expirer()
-            .clock()
-            .ok_or(ErrorCode::ServiceUnavailable)?
-            .after_days(days_ahead),
-        set: None,
-        position: position.ok_or(ErrorCode::XMinioAdminInvalidArgument)?,
-    };
-    // The caller chooses the rules and the versions, so one key can take seconds to evaluate.
-    let (_cancel_on_drop, cancelled) = oneshot::channel::<()>();
-    let scan = async move {
-        tokio::select! {
-            biased;
-            _ = cancelled => None,
-            report = evaluate(&store, scan) => Some(report),
-        }
-    };
-    let report = ctx.run_blocking(|| Handle::current().block_on(scan)).await;
-    json_response(&report.ok_or(ErrorCode::InternalError)??)
 }
 
 /// Evaluates the rules for the next part of a bucket.

@@ -1,14 +1,20 @@
-//! The rate limits of users and buckets.
+//! The load and the rate limits of users and buckets.
 
-use admin_types::tenants::{RateLimit, RateLimits, Scope};
-use auth::{Action, normalize_name};
+use std::time::Duration;
+
+use admin_types::routes;
+use admin_types::routes::parameters::invalid_argument;
+use admin_types::tenants::{Activity, ActivityReport, RateLimit, RateLimits, Scope};
+use auth::normalize_name;
 use cluster_state::{Command, ROOT_PRINCIPAL, Subject};
-use http::Method;
-use s3_types::{ErrorCode, Query, S3Error};
+use proto::admin::ActivityRequest;
+use s3_types::{ErrorCode, S3Error};
+use server_node::local_node::LocalNode;
 
+use crate::cluster::calls::{NodeHandler, Peer, from_document};
 use crate::context::AdminContext;
-use crate::request::invalid_argument;
-use crate::response::{AdminResponse, empty_response, json_response, with_revision};
+use crate::handler::Handler;
+use crate::response::{AdminResponse, json_response};
 
 /// How many users, and how many buckets, can have a limit of their own.
 const ENTRIES_MAX: usize = 10_000;
@@ -16,79 +22,118 @@ const ENTRIES_MAX: usize = 10_000;
 const NAME_LEN_MAX: usize = 1024;
 /// The lowest bandwidth limit in bytes per second. Below it, clients would time out.
 const BANDWIDTH_MIN: u64 = 64 << 10;
+/// How many users or buckets a report lists.
+const REPORT_LEN_MAX: usize = 100;
+/// How many users or buckets a node reports.
+const NODE_REPORT_LEN_MAX: usize = 1000;
+/// Timeout for the report of a peer. It is short so that one hung node does not block the console.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// An operation on rate limits.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum TenantOp {
-    ListLimits,
-    GetLimit(Scope, String),
-    /// The body is a [`RateLimit`].
-    SetLimit(Scope, String),
-    RemoveLimit(Scope, String),
+impl Handler for routes::ListTopUsers {
+    async fn handle(self, ctx: &AdminContext) -> Result<ActivityReport, S3Error> {
+        Ok(rank(Scope::User, ctx).await)
+    }
 }
 
-impl TenantOp {
-    pub(crate) fn parse(
-        method: &Method,
-        path: &str,
-        query: &Query,
-    ) -> Result<Option<Self>, S3Error> {
-        let with_subject =
-            |op: fn(Scope, String) -> Self| match (query.value("user"), query.value("bucket")) {
-                (Some(user), None) => Ok(op(Scope::User, user.to_owned())),
-                (None, Some(bucket)) => Ok(op(Scope::Bucket, bucket.to_owned())),
-                _ => Err(invalid_argument("Specify either a user or a bucket.")),
-            };
-        Ok(Some(match (method.as_str(), path) {
-            ("GET", "rate-limits") => Self::ListLimits,
-            ("GET", "rate-limit") => with_subject(Self::GetLimit)?,
-            ("PUT", "rate-limits") => with_subject(Self::SetLimit)?,
-            ("DELETE", "rate-limits") => with_subject(Self::RemoveLimit)?,
-            _ => return Ok(None),
-        }))
+impl Handler for routes::ListTopBuckets {
+    async fn handle(self, ctx: &AdminContext) -> Result<ActivityReport, S3Error> {
+        Ok(rank(Scope::Bucket, ctx).await)
+    }
+}
+
+/// Returns the busiest users of a node or, if the input is true, its busiest buckets.
+impl NodeHandler for routes::ListTopUsers {
+    type Input = bool;
+    type Output = Vec<Activity>;
+
+    async fn execute(buckets: bool, node: &LocalNode) -> Result<Self::Output, String> {
+        let scope = if buckets { Scope::Bucket } else { Scope::User };
+        let activity = node.sources.admission.meters().activity(scope);
+        Ok(admission::busiest(activity, NODE_REPORT_LEN_MAX))
     }
 
-    pub(crate) fn required_actions(&self) -> &'static [Action] {
-        match self {
-            Self::ListLimits => &[Action::ServerInfo, Action::ConfigUpdate],
-            Self::GetLimit(..) | Self::SetLimit(..) | Self::RemoveLimit(..) => {
-                &[Action::ConfigUpdate]
-            }
+    async fn send(buckets: bool, peer: Peer<'_>) -> Result<Self::Output, String> {
+        from_document(peer.call(ActivityRequest { buckets }).await?)
+    }
+}
+
+async fn rank(scope: Scope, ctx: &AdminContext) -> ActivityReport {
+    let mut report = ActivityReport::default();
+    let nodes = ctx
+        .admin
+        .ask_all::<routes::ListTopUsers>(scope == Scope::Bucket, REPORT_TIMEOUT);
+    for (address, entries) in nodes.await {
+        match entries {
+            Ok(entries) => report.entries.extend(entries),
+            Err(_) => report.unreachable_nodes.push(address),
         }
     }
+    report.entries = admission::busiest(report.entries, REPORT_LEN_MAX);
+    report
+}
 
-    pub(crate) async fn handle(self, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-        let command = match self {
-            Self::ListLimits => return json_response(&ctx.state.rate_limits),
-            Self::GetLimit(scope, name) => {
-                let name = resolve_name(scope, name, ctx)?;
-                let limit = ctx.state.rate_limits.entries(scope).get(&name);
-                let response = json_response(&limit.copied().unwrap_or_default())?;
-                let revision = ctx.state.revision(Subject::RateLimit(scope, &name));
-                return Ok(with_revision(response, Some(&revision)));
-            }
-            Self::SetLimit(scope, name) => {
-                let name = resolve_name(scope, name, ctx)?;
-                let limit = Some(parse_limit(ctx)?);
-                let entries = ctx.state.rate_limits.entries(scope);
-                if entries.len() >= ENTRIES_MAX && !entries.contains_key(&name) {
-                    return Err(invalid_argument(format!(
-                        "There are already {ENTRIES_MAX} rate limits. Replace some by a default."
-                    )));
-                }
-                Command::SetRateLimit { scope, name, limit }
-            }
-            Self::RemoveLimit(scope, name) => {
-                let name = resolve_name(scope, name, ctx)?;
-                Command::SetRateLimit {
-                    scope,
-                    name,
-                    limit: None,
-                }
-            }
-        };
-        ctx.propose(command).await?;
-        Ok(empty_response())
+impl Handler for routes::ListRateLimits {
+    async fn handle(self, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+        json_response(&ctx.state.rate_limits)
+    }
+}
+
+impl Handler for routes::GetRateLimit {
+    fn validate(&self) -> Result<(), S3Error> {
+        subject(self.user.as_deref(), self.bucket.as_deref()).map(drop)
+    }
+
+    async fn handle(self, ctx: &AdminContext) -> Result<RateLimit, S3Error> {
+        let (scope, name) = subject(self.user.as_deref(), self.bucket.as_deref())?;
+        let name = resolve_name(scope, name.to_owned(), ctx)?;
+        ctx.report_revision(Subject::RateLimit(scope, &name));
+        let limit = ctx.state.rate_limits.entries(scope).get(&name);
+        Ok(limit.copied().unwrap_or_default())
+    }
+}
+
+impl Handler for routes::SetRateLimit {
+    fn validate(&self) -> Result<(), S3Error> {
+        subject(self.user.as_deref(), self.bucket.as_deref()).map(drop)
+    }
+
+    async fn handle(self, ctx: &AdminContext) -> Result<(), S3Error> {
+        let (scope, name) = subject(self.user.as_deref(), self.bucket.as_deref())?;
+        let name = resolve_name(scope, name.to_owned(), ctx)?;
+        let limit = Some(parse_limit(ctx)?);
+        let entries = ctx.state.rate_limits.entries(scope);
+        if entries.len() >= ENTRIES_MAX && !entries.contains_key(&name) {
+            return Err(invalid_argument(format!(
+                "There are already {ENTRIES_MAX} rate limits. Replace some by a default."
+            )));
+        }
+        ctx.propose(Command::SetRateLimit { scope, name, limit })
+            .await
+    }
+}
+
+impl Handler for routes::RemoveRateLimit {
+    fn validate(&self) -> Result<(), S3Error> {
+        subject(self.user.as_deref(), self.bucket.as_deref()).map(drop)
+    }
+
+    async fn handle(self, ctx: &AdminContext) -> Result<(), S3Error> {
+        let (scope, name) = subject(self.user.as_deref(), self.bucket.as_deref())?;
+        let name = resolve_name(scope, name.to_owned(), ctx)?;
+        let limit = None;
+        ctx.propose(Command::SetRateLimit { scope, name, limit })
+            .await
+    }
+}
+
+fn subject<'a>(
+    user: Option<&'a str>,
+    bucket: Option<&'a str>,
+) -> Result<(Scope, &'a str), S3Error> {
+    match (user, bucket) {
+        (Some(user), None) => Ok((Scope::User, user)),
+        (None, Some(bucket)) => Ok((Scope::Bucket, bucket)),
+        _ => Err(invalid_argument("Specify either a user or a bucket.")),
     }
 }
 

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use admin_api::{acl_access, public_access};
 use admin_types::iam::PublicAccess;
 use auth::Policy;
 use cluster_state::{Bucket, ChangeToken, State};
@@ -13,13 +12,13 @@ use types::{BucketId, BucketName};
 ///
 /// The policy cache of requests is not used, because a scan would evict its entries.
 #[derive(Default)]
-pub(super) struct PublicBucketCache(
+pub(crate) struct PublicBucketCache(
     BTreeMap<BucketId, (ChangeToken<Bucket>, Option<PublicAccess>)>,
 );
 
 impl PublicBucketCache {
     /// Returns the public buckets. The first call parses all policies, which can take seconds.
-    pub(super) fn scan(
+    pub(crate) fn scan(
         &mut self,
         state: &State,
         guardrails: Guardrails,
@@ -46,5 +45,23 @@ impl PublicBucketCache {
             ))
         });
         public.chain(by_acl).collect()
+    }
+}
+
+/// Returns what a bucket policy allows anonymous users, or `None` if it is not public.
+pub(crate) fn public_access(policy: &Policy) -> Option<PublicAccess> {
+    if policy.is_publicly_writable() {
+        Some(PublicAccess::Write)
+    } else {
+        policy.is_public().then_some(PublicAccess::Read)
+    }
+}
+
+/// Returns what the effective ACLs of a bucket allow anonymous users.
+pub(crate) fn acl_access(acls: auth::PublicAcls) -> PublicAccess {
+    if acls.bucket {
+        PublicAccess::List
+    } else {
+        PublicAccess::Objects
     }
 }

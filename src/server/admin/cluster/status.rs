@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use admin_types::info::ErasureLayout;
 use cluster_state::State;
 use drive::{Drive as _, Status};
 use membership::{NodeDriveStatus, NodeStatus};
@@ -9,46 +10,53 @@ use node_drives::drive_handle::DriveHandle;
 use node_drives::sharing::{SpaceShare, space_shares};
 use node_drives::status::drive_report;
 use node_join::ServingStatus;
+use placement::StorageClasses;
 use server_node::bucket_usage::UsageSnapshot;
 use types::NodeId;
 
-use super::ClusterAdmin;
+use crate::cluster::ClusterAdmin;
 
 /// The status of a node.
 #[derive(Debug, Clone)]
-pub(super) struct Node {
+pub(crate) struct Node {
     /// The address that clients connect to.
-    pub(super) address: String,
+    pub(crate) address: String,
     /// What the node reports about itself. `None` if it is offline.
-    pub(super) status: Option<NodeStatus>,
+    pub(crate) status: Option<NodeStatus>,
     /// The node's drives.
-    pub(super) drives: Vec<Drive>,
+    pub(crate) drives: Vec<Drive>,
 }
 
 /// The status of a drive.
 #[derive(Debug, Clone)]
-pub(super) struct Drive {
+pub(crate) struct Drive {
     /// The set by which MinIO's clients name the drive, from 0.
-    pub(super) set: usize,
+    pub(crate) set: usize,
     /// Its index in that set.
-    pub(super) index: usize,
+    pub(crate) index: usize,
     /// The endpoint as given on the command line.
-    pub(super) endpoint: String,
+    pub(crate) endpoint: String,
     /// The data directory.
-    pub(super) path: String,
+    pub(crate) path: String,
     /// The drive ID, or empty if unknown.
-    pub(super) id: String,
+    pub(crate) id: String,
     /// The drive's health.
-    pub(super) state: DriveState,
+    pub(crate) state: DriveState,
     /// The number of drives on its file system, if there are several.
-    pub(super) shared_by: Option<u64>,
+    pub(crate) shared_by: Option<u64>,
     /// Its part of the total and free bytes. `None` if the drive is offline.
-    pub(super) space: Option<(u64, u64)>,
+    pub(crate) space: Option<(u64, u64)>,
+}
+
+impl Drive {
+    pub(crate) fn is_online(&self) -> bool {
+        matches!(self.state, DriveState::Healthy | DriveState::Healing)
+    }
 }
 
 /// The health of a drive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum DriveState {
+pub(crate) enum DriveState {
     /// Serving reads and writes.
     Healthy,
     /// Being rebuilt.
@@ -61,7 +69,7 @@ pub(super) enum DriveState {
 
 impl ClusterAdmin {
     /// Returns the last reported status of each live node.
-    pub(super) fn live_nodes(&self) -> BTreeMap<NodeId, NodeStatus> {
+    pub(crate) fn live_nodes(&self) -> BTreeMap<NodeId, NodeStatus> {
         let topology = &self.node.topology;
         // A single node does not gossip.
         if topology.is_single_node() {
@@ -93,7 +101,7 @@ impl ClusterAdmin {
     }
 
     /// Returns a node's client address.
-    pub(super) fn address(&self, node: NodeId) -> String {
+    pub(crate) fn address(&self, node: NodeId) -> String {
         let configured = self
             .node
             .topology
@@ -104,18 +112,18 @@ impl ClusterAdmin {
     }
 
     /// Returns the client addresses of all nodes.
-    pub(super) fn addresses(&self) -> BTreeMap<NodeId, String> {
+    pub(crate) fn addresses(&self) -> BTreeMap<NodeId, String> {
         let nodes = self.node.topology.nodes().into_iter();
         nodes.map(|node| (node, self.address(node))).collect()
     }
 
     /// Returns the address of a drive's node, followed by its path.
-    pub(super) fn drive_name(&self, handle: &DriveHandle) -> String {
+    pub(crate) fn drive_name(&self, handle: &DriveHandle) -> String {
         format!("{}{}", self.address(handle.node()), handle.path().display())
     }
 
     /// Returns all nodes, with their drives.
-    pub(super) fn nodes(&self) -> Vec<Node> {
+    pub(crate) fn nodes(&self) -> Vec<Node> {
         let topology = &self.node.topology;
         let mut reports = self.live_nodes();
         let shares = space_shares(&self.node.drive_reports());
@@ -176,8 +184,35 @@ impl ClusterAdmin {
         }
     }
 
+    /// Describes the erasure coding layout, for storage info and account info.
+    pub(crate) fn erasure_layout(&self, nodes: &[Node]) -> ErasureLayout {
+        let count = |online: bool| {
+            let is_counted = |drive: &&Drive| drive.is_online() == online;
+            let drives = |node: &Node| node.drives.iter().filter(is_counted).count();
+            nodes
+                .iter()
+                .map(|node| (node.address.clone(), drives(node)))
+                .collect()
+        };
+        let StorageClasses { standard, reduced } = self.node.store.classes();
+        let drives = nodes.iter().flat_map(|node| &node.drives);
+        ErasureLayout {
+            kind: 2,
+            online_disks: count(true),
+            offline_disks: count(false),
+            standard_data: vec![standard.data()],
+            standard_parities: vec![standard.parity()],
+            standard_parity: standard.parity(),
+            reduced_data: vec![reduced.data()],
+            reduced_parities: vec![reduced.parity()],
+            reduced_parity: reduced.parity(),
+            total_sets: vec![drives.map(|drive| drive.set + 1).max().unwrap_or(0)],
+            drives_per_set: vec![standard.drives()],
+        }
+    }
+
     /// Returns the latest bucket usage, or `None` if it has not been counted yet.
-    pub(super) async fn usage(&self) -> Option<UsageSnapshot> {
+    pub(crate) async fn usage(&self) -> Option<UsageSnapshot> {
         Some(self.node.newest_usage().await).filter(|usage| usage.counted_ms > 0)
     }
 }

@@ -1,23 +1,60 @@
 //! Validates identity providers and webhooks when they are configured, so that the administrator
 //! sees mistakes before users do.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use admin_api::{LdapProvider, OidcProvider};
 use futures_util::future::join_all;
 use http::Uri;
 use server_config::{Config, IdentityConfig};
 use server_host::certs::trust::client_config;
+use server_host::interfaces;
+use server_node::local_node::LocalNode;
+use settings::Settings;
+use sts::{LdapProvider, OidcProvider};
 use tokio::net::lookup_host;
 use tokio::time::timeout;
+
+use crate::cluster::ClusterAdmin;
+use crate::events::check_changed_targets;
 
 /// A name that takes longer to resolve is assumed to be external.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// Tests the external endpoints that differ between `old` and `new`.
+///
+/// Fails if an OIDC provider, LDAP server or notification target does not respond, if a webhook
+/// points to a node of this deployment, or if a bucket has a rule for a removed target.
+pub(super) async fn probe_changed(
+    old: &Settings,
+    new: &Settings,
+    admin: &ClusterAdmin,
+) -> Result<(), String> {
+    let config = &admin.config;
+    let old = config.with_settings(old).unwrap_or_else(|_| config.clone());
+    let new = config
+        .with_settings(new)
+        .map_err(|error| error.to_string())?;
+    let state = admin.node.cluster_state.view();
+    reject_self_references(&old, &new, &known_endpoints(&admin.node)).await?;
+    check_changed_targets(&old, &new, &state).await?;
+    probe(old.identity, new.identity).await
+}
+
+/// Returns every `host:port` that is known to reach a node of this deployment.
+fn known_endpoints(node: &LocalNode) -> Vec<String> {
+    let mut endpoints: Vec<String> = node.topology.addresses().into_values().collect();
+    for address in &node.listening {
+        let all = address.ip().is_unspecified().then(interfaces);
+        let ips = all.into_iter().flatten().chain([address.ip()]);
+        endpoints.extend(ips.map(|ip| SocketAddr::new(ip, address.port()).to_string()));
+    }
+    endpoints
+}
+
 /// Probes new and changed providers only, so that an outage of one does not block unrelated
 /// changes.
-pub(super) async fn probe(old: IdentityConfig, new: IdentityConfig) -> Result<(), String> {
+async fn probe(old: IdentityConfig, new: IdentityConfig) -> Result<(), String> {
     let providers = old.oidc;
     let ldap_config = old.ldap;
     for provider in new.oidc {
@@ -65,7 +102,7 @@ fn outbound_endpoints(config: &Config) -> Vec<(&str, String)> {
 
 /// Rejects new endpoints that resolve to one of `nodes`. An audit webhook there would produce a new
 /// record for each one delivered.
-pub(super) async fn reject_self_references(
+async fn reject_self_references(
     old: &Config,
     new: &Config,
     nodes: &[String],

@@ -22,7 +22,7 @@ struct CountedKey {
 
 /// The response keys of recent callers.
 #[derive(Default)]
-pub struct ResponseKeys(Mutex<HashMap<CredentialDigest, CountedKey>>);
+pub(crate) struct ResponseKeys(Mutex<HashMap<CredentialDigest, CountedKey>>);
 
 impl ResponseKeys {
     /// Encrypts a response for a credential. Blocks if its key must be derived.

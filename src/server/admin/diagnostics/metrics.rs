@@ -1,34 +1,60 @@
 //! Real-time metrics: a stream of drive, host and network samples for admin clients.
 
+mod request;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use admin_api::metric_kinds::{CPU, DRIVES, JOBS, MEMORY, NETWORK, RPC, SCANS};
-use admin_api::response::streaming::stream_lines;
-use admin_api::response::{AdminResponse, format_time};
-use admin_api::{AdminContext, MetricsRequest, batch_job_metrics};
+use admin_types::routes;
 use bytes::Bytes;
 use s3_types::S3Error;
 use serde_json::{Map, Value, json};
 use server_host::metrics::HostMetrics;
+use server_node::local_node::LocalNode;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 use tracing::Instrument;
 
-use super::status::{Drive, DriveState, Node};
-use super::{ByNode, ClusterAdmin};
+use self::request::MetricsRequest;
+use self::request::metric_kinds::{CPU, DRIVES, JOBS, MEMORY, NETWORK, RPC, SCANS};
+use crate::cluster::ClusterAdmin;
+use crate::cluster::calls::{ByNode, NodeHandler, PEER_TIMEOUT};
+use crate::cluster::status::{Drive, DriveState, Node};
+use crate::context::AdminContext;
+use crate::handler::Handler;
+use crate::kms::batch::batch_job_metrics;
+use crate::response::streaming::stream_lines;
+use crate::response::{AdminResponse, format_time};
 
-/// Starts a metrics stream.
-pub(super) fn stream(
-    request: MetricsRequest,
-    admin: &Arc<ClusterAdmin>,
-    ctx: &AdminContext,
-) -> Result<AdminResponse, S3Error> {
-    stream_lines(&ctx.connection, || {
-        let (sender, lines) = mpsc::channel(1);
-        tokio::spawn(send_samples(request, Arc::clone(admin), sender).in_current_span());
-        lines
-    })
+impl Handler for routes::StreamMetrics {
+    fn validate(&self) -> Result<(), S3Error> {
+        MetricsRequest::of(self).map(drop)
+    }
+
+    async fn handle(self, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+        let request = MetricsRequest::of(&self)?;
+        stream_lines(&ctx.connection, || {
+            let (sender, lines) = mpsc::channel(1);
+            tokio::spawn(send_samples(request, Arc::clone(&ctx.admin), sender).in_current_span());
+            lines
+        })
+    }
+}
+
+impl NodeHandler for routes::StreamMetrics {
+    type Input = ();
+    type Output = HostMetrics;
+
+    async fn execute((): (), node: &LocalNode) -> Result<Self::Output, String> {
+        Ok(node.host_metrics().await)
+    }
+}
+
+impl ClusterAdmin {
+    pub(crate) async fn host_metrics(&self) -> ByNode<HostMetrics> {
+        self.ask_all::<routes::StreamMetrics>((), PEER_TIMEOUT)
+            .await
+    }
 }
 
 /// Sends samples until the count is reached, the client disconnects or this node stops.
@@ -240,19 +266,20 @@ fn disks(collected_at: &str, drives: &[&Drive]) -> Value {
 }
 
 /// Converts a value in hundredths to a floating-point number.
-pub(super) fn from_hundredths(value: u64) -> f64 {
+pub(crate) fn from_hundredths(value: u64) -> f64 {
     f64::from(u32::try_from(value).unwrap_or(u32::MAX)) / 100.0
 }
 
 #[cfg(test)]
 mod tests {
-    use s3_types::{ErrorCode, Query};
+    use s3_types::ErrorCode;
     use server_host::metrics::HostMemory;
 
     use super::*;
 
     fn parse(query: &str) -> Result<MetricsRequest, ErrorCode> {
-        MetricsRequest::parse(&Query::parse(query).unwrap()).map_err(|error| error.code)
+        let request = crate::handler::parse_for_test(&format!("?{query}"))?;
+        Ok(MetricsRequest::of(&request).unwrap())
     }
 
     fn node(name: &str, state: DriveState) -> Node {

@@ -1,48 +1,62 @@
 //! An operator's actions on what one node has queued for a target outside the erasure sets: the
 //! events of reads and buckets, audit records and log lines.
 
-use admin_api::BacklogOp;
 use admin_types::events::NodeBacklogReport;
+use admin_types::routes;
 use notify::{QueueAction, QueueSelection, TargetName};
-use proto::admin::{BacklogAction, BacklogRequest};
+use serde::{Deserialize, Serialize};
 use server_node::local_node::LocalNode;
 
-pub(crate) fn to_request(op: &BacklogOp) -> BacklogRequest {
-    let action = match op.action {
-        QueueAction::List => BacklogAction::List,
-        QueueAction::Retry => BacklogAction::Retry,
-        QueueAction::Purge => BacklogAction::Purge,
-    };
-    BacklogRequest {
-        action: action.into(),
-        target: op.arn.clone(),
-        bucket: op.bucket.clone(),
-        only_dead_letters: op.only_dead_letters,
+use crate::cluster::calls::NodeHandler;
+
+/// What to do with undelivered events.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) enum BacklogAction {
+    List,
+    Retry,
+    Purge,
+}
+
+impl From<BacklogAction> for QueueAction {
+    fn from(action: BacklogAction) -> Self {
+        match action {
+            BacklogAction::List => Self::List,
+            BacklogAction::Retry => Self::Retry,
+            BacklogAction::Purge => Self::Purge,
+        }
     }
 }
 
-/// Executes a request on this node. Returns `None` if the node has no such target.
-pub(crate) async fn execute(
-    node: &LocalNode,
-    request: BacklogRequest,
-) -> Result<Option<NodeBacklogReport>, String> {
-    let action = match request.action() {
-        BacklogAction::List => QueueAction::List,
-        BacklogAction::Retry => QueueAction::Retry,
-        BacklogAction::Purge => QueueAction::Purge,
-        BacklogAction::Unspecified => return Err("unsupported action".to_owned()),
-    };
-    let (bucket, only_dead_letters) = (request.bucket, request.only_dead_letters);
-    let Some(name) = TargetName::parse_arn(&request.target) else {
-        let audit = &node.sources.sinks.audit;
-        let report = audit.manage(&request.target, action, bucket, only_dead_letters);
-        return Ok(report.await);
-    };
-    let selection = QueueSelection {
-        target: name.queue_id(),
-        bucket,
-        only_dead_letters,
-    };
-    let spool = node.sources.notifier.spool(selection.target);
-    Ok(Some(spool.manage(action, selection).await))
+/// A request to list, retry or discard the undelivered events of one target.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct BacklogRequest {
+    pub(super) action: BacklogAction,
+    /// The ARN of a notification target, or the name of an audit or log target.
+    pub(super) arn: String,
+    /// `None` for all buckets.
+    pub(super) bucket: Option<String>,
+    pub(super) only_dead_letters: bool,
+}
+
+/// Returns `None` if the node has no such target.
+impl NodeHandler for routes::ListEvents {
+    type Input = BacklogRequest;
+    type Output = Option<NodeBacklogReport>;
+
+    async fn execute(request: BacklogRequest, node: &LocalNode) -> Result<Self::Output, String> {
+        let action = request.action.into();
+        let (bucket, only_dead_letters) = (request.bucket, request.only_dead_letters);
+        let Some(name) = TargetName::parse_arn(&request.arn) else {
+            let audit = &node.sources.sinks.audit;
+            let report = audit.manage(&request.arn, action, bucket, only_dead_letters);
+            return Ok(report.await);
+        };
+        let selection = QueueSelection {
+            target: name.queue_id(),
+            bucket,
+            only_dead_letters,
+        };
+        let spool = node.sources.notifier.spool(selection.target);
+        Ok(Some(spool.manage(action, selection).await))
+    }
 }

@@ -1,70 +1,127 @@
 //! Lists, reverts and deletes lost and undecidable object versions.
 
-use admin_api::response::{AdminResponse, format_time, json_response, map_propose_error};
-use admin_api::{AdminContext, DamageFilter, DamageOp, DamageTarget, invalid_argument};
 use admin_types::damage::{DamageEntry, DamageList, VersionSummary};
+use admin_types::routes;
+use admin_types::routes::parameters::invalid_argument;
 use cluster_state::{BucketSetting, Command, ReplicationChange};
+use iam::map_propose_error;
 use s3_types::{ErrorCode, S3Error};
 use store::{DamageKind, DamagedVersion, HealDepth, Resolution};
-use types::{BucketId, ObjectKey, RecordHeader, RecordKind};
+use types::{BucketId, ObjectKey, RecordHeader, RecordKind, VersionId};
 
-use super::ClusterAdmin;
+use crate::cluster::ClusterAdmin;
+use crate::context::AdminContext;
+use crate::handler::Handler;
+use crate::response::format_time;
 
-pub(super) async fn handle(
-    op: DamageOp,
-    admin: &ClusterAdmin,
-    ctx: &AdminContext,
-) -> Result<AdminResponse, S3Error> {
-    match op {
-        DamageOp::List(request) => list(request, admin, ctx).await,
-        DamageOp::Revert(target) => resolve(target, true, admin, ctx).await,
-        DamageOp::Delete(target) => resolve(target, false, admin, ctx).await,
+/// The damaged version to revert or delete.
+struct DamageTarget {
+    /// The bucket name.
+    bucket: String,
+    /// The object key.
+    key: ObjectKey,
+    /// May be `None` if only one version is damaged.
+    version: Option<VersionId>,
+    /// Whether to discard a version that offline drives may still restore.
+    force: bool,
+}
+
+impl DamageTarget {
+    fn parse(bucket: &str, key: &str, version: Option<&str>, force: bool) -> Result<Self, S3Error> {
+        let target = || {
+            Some(Self {
+                bucket: Some(bucket).filter(|name| !name.is_empty())?.to_owned(),
+                key: ObjectKey::parse(key).ok()?,
+                version: version.map(VersionId::parse).transpose().ok()?,
+                force,
+            })
+        };
+        target().ok_or_else(|| invalid_argument("Specify a valid bucket, key and version ID."))
     }
 }
 
-async fn list(
-    request: DamageFilter,
-    admin: &ClusterAdmin,
-    ctx: &AdminContext,
-) -> Result<AdminResponse, S3Error> {
-    let only = request
-        .bucket
-        .map(|name| bucket_id(&name, ctx))
-        .transpose()?;
-    let start = (only.unwrap_or(BucketId::from_u64(0)), String::new());
-    let (bucket, after) = request.marker.unwrap_or(start);
-    let healer = admin.node.store.healer();
-    let mut keys = healer
-        .unhealed_keys(bucket, &after)
-        .await
-        .map_err(unavailable)?;
-    keys.retain(|(bucket, _)| only.is_none_or(|only| only == *bucket));
-    let next_marker = keys
-        .last()
-        .map(|(bucket, key)| format!("{}/{}", bucket.as_u64(), key.as_str()));
-    keys.retain(|(_, key)| key.as_str().starts_with(&request.prefix));
-    let mut versions = Vec::new();
-    for (id, key) in keys {
-        let Some((bucket, _)) = ctx.state.buckets.by_id(id) else {
-            continue;
-        };
-        match healer.damaged_versions(id, &key, HealDepth::Shards).await {
-            Ok(found) => {
-                versions.extend(found.iter().map(|damaged| describe(bucket, &key, damaged)))
-            }
-            Err(error) => versions.push(DamageEntry {
-                bucket: bucket.to_string(),
-                key: key.as_str().to_owned(),
-                state: "unknown".to_owned(),
-                error: Some(describe_error(error)),
-                ..DamageEntry::default()
-            }),
-        }
+impl Handler for routes::RevertDamage {
+    fn validate(&self) -> Result<(), S3Error> {
+        DamageTarget::parse(&self.bucket, &self.key, self.version.as_deref(), self.force).map(drop)
     }
-    json_response(&DamageList {
-        versions,
-        next_marker,
-    })
+
+    async fn handle(self, ctx: &AdminContext) -> Result<DamageEntry, S3Error> {
+        let target =
+            DamageTarget::parse(&self.bucket, &self.key, self.version.as_deref(), self.force)?;
+        resolve(target, true, &ctx.admin, ctx).await
+    }
+}
+
+impl Handler for routes::DeleteDamage {
+    fn validate(&self) -> Result<(), S3Error> {
+        DamageTarget::parse(&self.bucket, &self.key, self.version.as_deref(), self.force).map(drop)
+    }
+
+    async fn handle(self, ctx: &AdminContext) -> Result<DamageEntry, S3Error> {
+        let target =
+            DamageTarget::parse(&self.bucket, &self.key, self.version.as_deref(), self.force)?;
+        resolve(target, false, &ctx.admin, ctx).await
+    }
+}
+
+/// Parses the last key of the previous page.
+fn parse_marker(marker: &str) -> Result<(BucketId, String), S3Error> {
+    let parse =
+        |(id, key): (&str, &str)| Some((BucketId::from_u64(id.parse().ok()?), key.to_owned()));
+    marker
+        .split_once('/')
+        .and_then(parse)
+        .ok_or_else(|| invalid_argument("The marker is invalid."))
+}
+
+impl Handler for routes::ListDamage {
+    fn validate(&self) -> Result<(), S3Error> {
+        self.marker
+            .as_deref()
+            .map(parse_marker)
+            .transpose()
+            .map(drop)
+    }
+
+    async fn handle(self, ctx: &AdminContext) -> Result<DamageList, S3Error> {
+        let admin = &ctx.admin;
+        let marker = self.marker.as_deref().map(parse_marker).transpose()?;
+        let only = self.bucket.map(|name| bucket_id(&name, ctx)).transpose()?;
+        let start = (only.unwrap_or(BucketId::from_u64(0)), String::new());
+        let (bucket, after) = marker.unwrap_or(start);
+        let healer = admin.node.store.healer();
+        let mut keys = healer
+            .unhealed_keys(bucket, &after)
+            .await
+            .map_err(unavailable)?;
+        keys.retain(|(bucket, _)| only.is_none_or(|only| only == *bucket));
+        let next_marker = keys
+            .last()
+            .map(|(bucket, key)| format!("{}/{}", bucket.as_u64(), key.as_str()));
+        keys.retain(|(_, key)| key.as_str().starts_with(&self.prefix));
+        let mut versions = Vec::new();
+        for (id, key) in keys {
+            let Some((bucket, _)) = ctx.state.buckets.by_id(id) else {
+                continue;
+            };
+            match healer.damaged_versions(id, &key, HealDepth::Shards).await {
+                Ok(found) => {
+                    versions.extend(found.iter().map(|damaged| describe(bucket, &key, damaged)))
+                }
+                Err(error) => versions.push(DamageEntry {
+                    bucket: bucket.to_string(),
+                    key: key.as_str().to_owned(),
+                    state: "unknown".to_owned(),
+                    error: Some(describe_error(error)),
+                    ..DamageEntry::default()
+                }),
+            }
+        }
+        Ok(DamageList {
+            versions,
+            next_marker,
+        })
+    }
 }
 
 async fn resolve(
@@ -72,7 +129,7 @@ async fn resolve(
     revert: bool,
     admin: &ClusterAdmin,
     ctx: &AdminContext,
-) -> Result<AdminResponse, S3Error> {
+) -> Result<DamageEntry, S3Error> {
     let bucket = bucket_id(&target.bucket, ctx)?;
     let key = &target.key;
     let healer = admin.node.store.healer();
@@ -150,7 +207,7 @@ async fn resolve(
         access_key = ctx.access_key(),
         "discarded a damaged version"
     );
-    json_response(&describe(&target.bucket, key, &damaged))
+    Ok(describe(&target.bucket, key, &damaged))
 }
 
 fn describe(bucket: &str, key: &ObjectKey, version: &DamagedVersion) -> DamageEntry {

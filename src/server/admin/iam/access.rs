@@ -5,85 +5,70 @@ mod explain;
 mod hints;
 mod locations;
 
-use admin_types::access::{AccessCheck, AccessCheckRequest, AccessCheckResponse, PolicyValidation};
+use admin_types::access::{
+    AccessCheck, AccessCheckRequest, AccessCheckResponse, BucketAccessList, CallerInfo,
+    Explanation, PolicyValidation,
+};
+use admin_types::routes;
+use admin_types::routes::parameters::{invalid_argument, parse_bucket};
 use auth::{Action, ConditionValues, Policy, Resource, is_condition_key};
-use http::Method;
 use iam::AccessSimulator;
-use s3_types::{ErrorCode, Query, S3Error};
+use s3_types::{ErrorCode, S3Error};
 use serde::de::IgnoredAny;
 use types::{BucketName, ObjectKey};
 
 use crate::context::AdminContext;
 use crate::context::delegation::CredentialLimits;
+use crate::handler::Handler;
 use crate::iam::links;
-use crate::request::{invalid_argument, parse_bucket};
-use crate::response::{AdminResponse, json_response};
 
 /// Maximum number of checks in one request.
 const CHECKS_MAX: usize = 200;
 /// Maximum number of values that a check gives for one condition key.
 const CONDITION_VALUES_MAX: usize = 64;
 
-/// A read-only question about permissions.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum AccessOp {
-    DescribeCaller,
-    Check,
-    ListActions,
-    /// Lists the actions to offer in a bucket and one of its folders.
-    ListHints(Option<BucketName>, String),
-    Explain,
-    /// Validates a policy of this bucket, or else an identity policy.
-    ValidatePolicy(Option<BucketName>),
-    ListBucketAccess(BucketName),
+impl Handler for routes::DescribeCaller {
+    async fn handle(self, ctx: &AdminContext) -> Result<CallerInfo, S3Error> {
+        caller::describe(ctx).await
+    }
 }
 
-impl AccessOp {
-    pub(crate) fn parse(
-        method: &Method,
-        path: &str,
-        query: &Query,
-    ) -> Result<Option<Self>, S3Error> {
-        let bucket = query.value("bucket").filter(|name| !name.is_empty());
-        Ok(Some(match (method.as_str(), path) {
-            ("GET", "whoami") => Self::DescribeCaller,
-            ("POST", "access/check") => Self::Check,
-            ("GET", "access/actions") => Self::ListActions,
-            ("GET", "access/hints") => Self::ListHints(
-                bucket.map(parse_bucket).transpose()?,
-                query.value("prefix").unwrap_or_default().to_owned(),
-            ),
-            ("POST", "access/explain") => Self::Explain,
-            ("GET", "access/bucket") => {
-                Self::ListBucketAccess(parse_bucket(bucket.unwrap_or_default())?)
-            }
-            ("POST", "validate-policy") => {
-                Self::ValidatePolicy(bucket.map(parse_bucket).transpose()?)
-            }
-            _ => return Ok(None),
-        }))
+impl Handler for routes::ListActions {
+    async fn handle(self, _: &AdminContext) -> Result<Vec<String>, S3Error> {
+        Ok(Action::ALL
+            .iter()
+            .map(|action| action.as_str().to_owned())
+            .collect())
     }
+}
 
-    pub(crate) async fn handle(self, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+impl Handler for routes::ListAccessHints {
+    async fn handle(self, ctx: &AdminContext) -> Result<Vec<String>, S3Error> {
+        let bucket = self.bucket.as_deref().map(parse_bucket).transpose()?;
+        hints::list(bucket.as_ref(), &self.prefix, ctx).await
+    }
+}
+
+impl Handler for routes::ExplainAccess {
+    async fn handle(self, ctx: &AdminContext) -> Result<Explanation, S3Error> {
+        explain::explain(ctx).await
+    }
+}
+
+impl Handler for routes::ValidatePolicy {
+    async fn handle(self, ctx: &AdminContext) -> Result<PolicyValidation, S3Error> {
+        let bucket = self.bucket.as_deref().map(parse_bucket).transpose()?;
+        Ok(validate(bucket.as_ref(), ctx))
+    }
+}
+
+impl Handler for routes::ListBucketAccess {
+    async fn handle(self, ctx: &AdminContext) -> Result<BucketAccessList, S3Error> {
         // The holder of a link must not learn the owner's name or policies.
         if links::signing_link(ctx).is_some() {
             return Err(ErrorCode::AccessDenied.into());
         }
-        match self {
-            Self::DescribeCaller => json_response(&caller::describe(ctx).await?),
-            Self::Check => json_response(&check_all(ctx).await?),
-            Self::ListActions => json_response(&Vec::from_iter(
-                Action::ALL.iter().map(|action| action.as_str()),
-            )),
-            Self::ListHints(bucket, folder) => {
-                json_response(&hints::list(bucket.as_ref(), &folder, ctx).await?)
-            }
-            Self::Explain => json_response(&explain::explain(ctx).await?),
-            Self::ValidatePolicy(bucket) => json_response(&validate(bucket.as_ref(), ctx)),
-            Self::ListBucketAccess(bucket) => {
-                json_response(&locations::list_for_bucket(&bucket, ctx).await?)
-            }
-        }
+        locations::list_for_bucket(&parse_bucket(&self.bucket)?, ctx).await
     }
 }
 
@@ -225,20 +210,22 @@ fn evaluate(
     Ok(request.is_allowed(simulator))
 }
 
-async fn check_all(ctx: &AdminContext) -> Result<AccessCheckResponse, S3Error> {
-    let AccessCheckRequest { checks } = ctx.json_body()?;
-    if checks.len() > CHECKS_MAX {
-        return Err(invalid_argument(format!(
-            "A request can have at most {CHECKS_MAX} checks."
-        )));
+impl Handler for routes::CheckAccess {
+    async fn handle(self, ctx: &AdminContext) -> Result<AccessCheckResponse, S3Error> {
+        let AccessCheckRequest { checks } = Self::read_body(ctx).await?;
+        if checks.len() > CHECKS_MAX {
+            return Err(invalid_argument(format!(
+                "A request can have at most {CHECKS_MAX} checks."
+            )));
+        }
+        let mut simulator = simulate_caller(ctx);
+        let mut allowed = Vec::new();
+        for check in &checks {
+            ctx.requester.yield_if_busy().await;
+            allowed.push(evaluate(&mut simulator, check, ctx)?);
+        }
+        Ok(AccessCheckResponse { allowed })
     }
-    let mut simulator = simulate_caller(ctx);
-    let mut allowed = Vec::new();
-    for check in &checks {
-        ctx.requester.yield_if_busy().await;
-        allowed.push(evaluate(&mut simulator, check, ctx)?);
-    }
-    Ok(AccessCheckResponse { allowed })
 }
 
 /// Applies the checks that storing the policy would.

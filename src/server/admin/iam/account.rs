@@ -1,94 +1,77 @@
 //! Account info: the caller's effective policy and accessible buckets.
 
-use std::collections::BTreeMap;
-
 use admin_types::buckets::BucketQuota;
 use admin_types::iam::{AccountBucket, AccountInfo, BucketAccess, BucketDetails, PublicAccess};
-use admin_types::info::ErasureLayout;
+use admin_types::routes;
 use auth::{Action, Owner, Resource, built_in};
 use cluster_state::{Bucket, Identities, Versioning};
 use s3_types::{ErrorCode, S3Error};
 use serde_json::{Value, json};
-use types::{BucketId, BucketName, BucketUsage, ObjectKey};
+use types::{BucketName, BucketUsage, ObjectKey};
 
+use crate::cluster::public_buckets::{acl_access, public_access};
 use crate::context::AdminContext;
+use crate::handler::Handler;
+use crate::handler::access::{Access, Caller};
 use crate::iam::policies::{policy_json, policy_text};
 use crate::response::format_time;
 
-/// Returns the buckets that the caller can read or write, and the caller's policy.
-///
-/// # Errors
-///
-/// Fails if evaluating the policies exceeds the request's budget.
-pub async fn describe_account(
-    usage: &BTreeMap<BucketId, BucketUsage>,
-    server: ErasureLayout,
-    ctx: &AdminContext,
-) -> Result<AccountInfo, S3Error> {
-    let wildcard = ObjectKey::parse("*").map_err(|_| ErrorCode::InternalError)?;
-    let describe = |name: &str, bucket: &Bucket| {
-        let is_allowed = |action, resource| {
-            ctx.requester
-                .authorize(&ctx.state, action, resource)
-                .is_ok()
-        };
-        let name = BucketName::parse(name).ok()?;
-        // A policy that covers all objects also matches an object named `*`.
-        let object = || Resource::Object(name.clone(), wildcard.clone());
-        let read = is_allowed(Action::ListBucket, Resource::Bucket(name.clone()))
-            || is_allowed(Action::GetObject, object());
-        let write = is_allowed(Action::PutObject, object());
-        (read || write).then(|| {
-            account_bucket(
-                &name,
-                bucket,
-                usage.get(&bucket.id()),
-                BucketAccess { read, write },
+impl Handler for routes::GetAccountInfo {
+    fn refine(&self, _: &Caller<'_>, access: &mut Access) {
+        // Also for service accounts and sessions: the response has no secret.
+        access.is_self_service = true;
+    }
+
+    async fn handle(self, ctx: &AdminContext) -> Result<AccountInfo, S3Error> {
+        let usage = ctx.admin.usage().await.unwrap_or_default().buckets();
+        let server = ctx.admin.erasure_layout(&ctx.admin.nodes());
+        let wildcard = ObjectKey::parse("*").map_err(|_| ErrorCode::InternalError)?;
+        let describe = |name: &str, bucket: &Bucket| {
+            let is_allowed = |action, resource| {
                 ctx.requester
-                    .unrestricted_policy(&ctx.state, &name)
-                    .and_then(|policy| public_access(&policy))
-                    .or_else(|| {
-                        ctx.requester
-                            .guardrails()
-                            .effective_acls(bucket)
-                            .map(acl_access)
-                    }),
-            )
-        })
-    };
-    let mut buckets = Vec::new();
-    for (name, bucket) in &ctx.state.buckets {
-        if ctx.state.import.hides_bucket(name) {
-            continue;
+                    .authorize(&ctx.state, action, resource)
+                    .is_ok()
+            };
+            let name = BucketName::parse(name).ok()?;
+            // A policy that covers all objects also matches an object named `*`.
+            let object = || Resource::Object(name.clone(), wildcard.clone());
+            let read = is_allowed(Action::ListBucket, Resource::Bucket(name.clone()))
+                || is_allowed(Action::GetObject, object());
+            let write = is_allowed(Action::PutObject, object());
+            (read || write).then(|| {
+                account_bucket(
+                    &name,
+                    bucket,
+                    usage.get(&bucket.id()),
+                    BucketAccess { read, write },
+                    ctx.requester
+                        .unrestricted_policy(&ctx.state, &name)
+                        .and_then(|policy| public_access(&policy))
+                        .or_else(|| {
+                            ctx.requester
+                                .guardrails()
+                                .effective_acls(bucket)
+                                .map(acl_access)
+                        }),
+                )
+            })
+        };
+        let mut buckets = Vec::new();
+        for (name, bucket) in &ctx.state.buckets {
+            if ctx.state.import.hides_bucket(name) {
+                continue;
+            }
+            let entry = ctx
+                .requester
+                .decide_listed(bucket, || describe(name, bucket));
+            buckets.extend(entry.await?);
         }
-        let entry = ctx
-            .requester
-            .decide_listed(bucket, || describe(name, bucket));
-        buckets.extend(entry.await?);
-    }
-    Ok(AccountInfo {
-        account_name: ctx.access_key().to_owned(),
-        server,
-        policy: effective_policy(ctx),
-        buckets,
-    })
-}
-
-/// Returns what a bucket policy allows anonymous users, or `None` if it is not public.
-pub fn public_access(policy: &auth::Policy) -> Option<PublicAccess> {
-    if policy.is_publicly_writable() {
-        Some(PublicAccess::Write)
-    } else {
-        policy.is_public().then_some(PublicAccess::Read)
-    }
-}
-
-/// Returns what the effective ACLs of a bucket allow anonymous users.
-pub fn acl_access(acls: auth::PublicAcls) -> PublicAccess {
-    if acls.bucket {
-        PublicAccess::List
-    } else {
-        PublicAccess::Objects
+        Ok(AccountInfo {
+            account_name: ctx.access_key().to_owned(),
+            server,
+            policy: effective_policy(ctx),
+            buckets,
+        })
     }
 }
 

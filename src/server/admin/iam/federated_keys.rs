@@ -4,12 +4,12 @@
 //! of the session that creates them, and must expire soon.
 
 use admin_types::iam::SERVICE_ACCOUNT_LIFETIME_MS;
+use admin_types::routes::parameters::invalid_argument;
 use auth::Owner;
 use cluster_state::{FederatedGrant, ServiceAccount};
 use s3_types::{ErrorCode, S3Error};
 
 use crate::context::AdminContext;
-use crate::request::invalid_argument;
 
 /// The default and longest lifetime, in milliseconds: 7 days.
 const FEDERATED_LIFETIME_MAX_MS: u64 = 7 * 24 * 3_600_000;

@@ -14,11 +14,13 @@ use admin_types::iam_archive::{
     SHARE_LINKS, archive_path,
 };
 use admin_types::links::LINK_ACCOUNT_NAME;
+use admin_types::routes;
+use admin_types::routes::parameters::{Realm, split_names};
 use auth::{Identity, Statements, normalize_name};
 use cluster_state::{
     Command, IdentityChange, Limits, PolicyTarget, Principal, ProposeError, State,
 };
-use iam::{RootKeys, export_identities};
+use iam::{RootKeys, export_identities, map_propose_error};
 use s3_types::{ErrorCode, S3Error};
 use serde::de::DeserializeOwned;
 use serde_json::Value;
@@ -26,42 +28,51 @@ use serde_json::Value;
 use self::entry::{Entry, Subject};
 use crate::archive::{Files, pack, unpack};
 use crate::context::AdminContext;
-use crate::iam::Realm;
+use crate::context::delegation::CredentialLimits;
+use crate::handler::Handler;
+use crate::handler::access::{Access, Caller};
 use crate::iam::policies::policy_text;
-use crate::request::{from_json, split_names};
-use crate::response::{
-    AdminResponse, empty_response, json_response, map_propose_error, zip_response,
-};
+use crate::iam::realm_of;
+use crate::request::from_json;
+use crate::response::{AdminResponse, zip_response};
 
 const SKIPPED: &str = "The entry was skipped, because a rejected one may restrict the access that \
     it grants. Correct that entry, and import again.";
 
-/// The response format of an import.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum ImportResponse {
-    /// Success, or the first error (`import-iam`).
-    StatusOnly,
-    /// The result of each entry (`import-iam-v2`).
-    Report,
+impl Handler for routes::ExportIam {
+    fn refine(&self, caller: &Caller<'_>, access: &mut Access) {
+        access.is_denied |= CredentialLimits::of(caller.identity, caller.state).is_limited();
+    }
+
+    /// Exports the identities. Root's access keys are shown only to root and to its own sessions
+    /// and service accounts, which backup jobs use.
+    async fn handle(self, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+        let root_keys = match ctx.requester.identity() {
+            Identity::Root(_) => RootKeys::Included,
+            _ => RootKeys::Omitted,
+        };
+        Ok(zip_response(pack(export_identities(
+            &ctx.state, root_keys,
+        ))?))
+    }
 }
 
-/// Exports the identities. Root's access keys are shown only to root and to its own sessions and
-/// service accounts, which backup jobs use.
-pub(crate) fn export_iam(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-    let root_keys = match ctx.requester.identity() {
-        Identity::Root(_) => RootKeys::Included,
-        _ => RootKeys::Omitted,
-    };
-    Ok(zip_response(pack(export_identities(
-        &ctx.state, root_keys,
-    ))?))
+impl Handler for routes::ImportIam {
+    async fn handle(self, ctx: &AdminContext) -> Result<(), S3Error> {
+        let (_, first_error) = import(ctx).await?;
+        first_error.map_or(Ok(()), Err)
+    }
 }
 
-/// Imports an archive. Existing entries with the same name are replaced.
-pub(crate) async fn import_iam(
-    format: ImportResponse,
-    ctx: &AdminContext,
-) -> Result<AdminResponse, S3Error> {
+impl Handler for routes::ImportIamWithReport {
+    async fn handle(self, ctx: &AdminContext) -> Result<IamImportReport, S3Error> {
+        Ok(import(ctx).await?.0)
+    }
+}
+
+/// Imports an archive, and returns the report and the first error in it. Existing entries with the
+/// same name are replaced.
+async fn import(ctx: &AdminContext) -> Result<(IamImportReport, Option<S3Error>), S3Error> {
     let files = unpack(&ctx.body)?;
     let policies = parse_file(&files, "policies")?;
     let mut report = IamImportReport::default();
@@ -107,11 +118,7 @@ pub(crate) async fn import_iam(
     for entry in entries {
         record(&mut report, entry, outcome.as_ref().err());
     }
-    match (format, first_error.or(outcome.err())) {
-        (ImportResponse::StatusOnly, Some(error)) => Err(error),
-        (ImportResponse::StatusOnly, None) => Ok(empty_response()),
-        (ImportResponse::Report, _) => json_response(&report),
-    }
+    Ok((report, first_error.or(outcome.err())))
 }
 
 /// Parses a file of the archive. A missing file counts as empty.
@@ -147,7 +154,7 @@ async fn read_entries(
                 }
                 // Other STS users get their policies from their tokens, and MinIO's names for them
                 // have no meaning here.
-                "stsuser_mappings" if !Realm::Ldap.contains(&name) => {
+                "stsuser_mappings" if realm_of(&name) != Realm::Ldap => {
                     let item = ImportItem::Mapping([(name, split_names(&mapping.policy))].into());
                     skip("stsPolicies", item);
                 }

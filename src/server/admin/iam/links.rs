@@ -5,74 +5,42 @@ use admin_types::access::AccessCheck;
 use admin_types::access_keys::ServiceAccountAttributes;
 use admin_types::iam::SERVICE_ACCOUNT_LIFETIME_MS;
 use admin_types::links::{
-    CreateLinkRequest, CreatedLink, LINK_ACCOUNT_NAME, LinkInfo, LinkKind, LinkList, LinkTarget,
-    SharedResource,
+    CreatedLink, LINK_ACCOUNT_NAME, LinkInfo, LinkKind, LinkList, LinkTarget, SharedResource,
 };
+use admin_types::routes;
+use admin_types::routes::parameters::invalid_argument;
 use auth::Action;
 use cluster_state::{Credential, ServiceAccount, link_policy};
-use http::Method;
-use s3_types::{ErrorCode, Query, S3Error};
+use s3_types::{ErrorCode, S3Error};
 use types::VersionId;
 
 use crate::context::AdminContext;
-use crate::iam::service_accounts;
-use crate::iam::{UserFilter, access, federated_keys};
-use crate::request::invalid_argument;
-use crate::response::{AdminResponse, format_time, json_response};
+use crate::handler::Handler;
+use crate::handler::access::{Access, Caller};
+use crate::iam::{access, federated_keys, service_accounts};
+use crate::response::format_time;
 
 /// Maximum number of unexpired links of one user.
 const USER_LINKS_MAX: usize = 500;
 
-/// An operation on share links.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum LinkOp {
-    Create,
-    List(UserFilter),
-    Revoke(String),
-    /// Describes the link whose credential signed the request.
-    DescribeSelf,
+impl Handler for routes::RevokeLink {
+    fn refine(&self, caller: &Caller<'_>, access: &mut Access) {
+        access.is_self_service = caller.owns_key(&self.id);
+    }
+
+    async fn handle(self, ctx: &AdminContext) -> Result<(), S3Error> {
+        let key = ctx.state.identities.service_accounts.get(&self.id);
+        if !key.is_some_and(is_link) {
+            let message = "The share link does not exist.";
+            return Err(S3Error::new(ErrorCode::XMinioAdminNoSuchAccessKey, message));
+        }
+        service_accounts::remove(self.id, ctx).await
+    }
 }
 
-impl LinkOp {
-    pub(crate) fn parse(method: &Method, path: &str, query: &Query) -> Option<Self> {
-        Some(match (method.as_str(), path) {
-            ("POST", "share-links") => Self::Create,
-            ("GET", "share-links") => Self::List(UserFilter::parse(query, "user")),
-            ("DELETE", "share-links") => {
-                Self::Revoke(query.value("id").unwrap_or_default().to_owned())
-            }
-            ("GET", "share-links/self") => Self::DescribeSelf,
-            _ => return None,
-        })
-    }
-
-    pub(crate) fn required_actions(&self) -> &'static [Action] {
-        match self {
-            Self::Create => &[Action::CreateServiceAccount],
-            Self::List(_) | Self::DescribeSelf => &[Action::ListServiceAccounts],
-            Self::Revoke(_) => &[Action::RemoveServiceAccount],
-        }
-    }
-
-    pub(crate) async fn handle(self, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-        match self {
-            Self::Create => ctx.encrypted_json_response(&create(ctx).await?).await,
-            Self::List(users) => json_response(&list(&users, ctx).await?),
-            Self::Revoke(id) => {
-                if !ctx
-                    .state
-                    .identities
-                    .service_accounts
-                    .get(&id)
-                    .is_some_and(is_link)
-                {
-                    let message = "The share link does not exist.";
-                    return Err(S3Error::new(ErrorCode::XMinioAdminNoSuchAccessKey, message));
-                }
-                service_accounts::remove(id, ctx).await
-            }
-            Self::DescribeSelf => json_response(&signing_link(ctx).ok_or(ErrorCode::AccessDenied)?),
-        }
+impl Handler for routes::DescribeOwnLink {
+    async fn handle(self, ctx: &AdminContext) -> Result<SharedResource, S3Error> {
+        signing_link(ctx).ok_or_else(|| ErrorCode::AccessDenied.into())
     }
 }
 
@@ -112,65 +80,76 @@ fn describe(key: &ServiceAccount, ctx: &AdminContext) -> Option<LinkInfo> {
     })
 }
 
-async fn list(users: &UserFilter, ctx: &AdminContext) -> Result<LinkList, S3Error> {
-    let keys: Vec<&ServiceAccount> = match users {
-        UserFilter::All => {
-            ctx.authorize(Action::ListUsers)?;
-            ctx.state.identities.service_accounts.values().collect()
-        }
-        UserFilter::Only(names) if names.is_empty() => {
-            service_accounts::owned_by(ctx.parent_user(), ctx)
-        }
-        UserFilter::Only(names) => names
-            .iter()
-            .flat_map(|name| service_accounts::owned_by(name, ctx))
-            .collect(),
-    };
-    let mut links = Vec::new();
-    for key in keys {
-        ctx.requester.yield_if_busy().await;
-        links.extend(describe(key, ctx));
+impl Handler for routes::ListLinks {
+    fn refine(&self, caller: &Caller<'_>, access: &mut Access) {
+        access.is_self_service = !self.all && caller.is_each_user(&self.users);
     }
-    Ok(LinkList { links })
+
+    async fn handle(self, ctx: &AdminContext) -> Result<LinkList, S3Error> {
+        let keys: Vec<&ServiceAccount> = match &self.users {
+            _ if self.all => {
+                ctx.authorize(Action::ListUsers)?;
+                ctx.state.identities.service_accounts.values().collect()
+            }
+            names if names.is_empty() => service_accounts::owned_by(ctx.parent_user(), ctx),
+            names => names
+                .iter()
+                .flat_map(|name| service_accounts::owned_by(name, ctx))
+                .collect(),
+        };
+        let mut links = Vec::new();
+        for key in keys {
+            ctx.requester.yield_if_busy().await;
+            links.extend(describe(key, ctx));
+        }
+        Ok(LinkList { links })
+    }
 }
 
-async fn create(ctx: &AdminContext) -> Result<CreatedLink, S3Error> {
-    let mut request: CreateLinkRequest = ctx.json_body()?;
-    normalize_target(&mut request.target)?;
-    check_access(&request.target, ctx)?;
-    let lifetime_ms = request.expires_secs.saturating_mul(1000);
-    let max_ms = federated_keys::lifetime_max_ms(ctx);
-    if !(*SERVICE_ACCOUNT_LIFETIME_MS.start()..=max_ms).contains(&lifetime_ms) {
-        let days = max_ms / (24 * 3_600_000);
-        return Err(invalid_argument(format!(
-            "The link must expire in between 15 minutes and {days} days."
-        )));
+impl Handler for routes::CreateLink {
+    fn refine(&self, caller: &Caller<'_>, access: &mut Access) {
+        access.is_self_service = caller.has_self_service();
+        access.has_lifetime = true;
     }
-    if list(&UserFilter::Only([].into()), ctx).await?.links.len() >= USER_LINKS_MAX {
-        return Err(invalid_argument(format!(
-            "A user can have at most {USER_LINKS_MAX} share links. Revoke some first."
-        )));
+
+    async fn handle(self, ctx: &AdminContext) -> Result<CreatedLink, S3Error> {
+        let mut request = Self::read_body(ctx).await?;
+        normalize_target(&mut request.target)?;
+        check_access(&request.target, ctx)?;
+        let lifetime_ms = request.expires_secs.saturating_mul(1000);
+        let max_ms = federated_keys::lifetime_max_ms(ctx);
+        if !(*SERVICE_ACCOUNT_LIFETIME_MS.start()..=max_ms).contains(&lifetime_ms) {
+            let days = max_ms / (24 * 3_600_000);
+            return Err(invalid_argument(format!(
+                "The link must expire in between 15 minutes and {days} days."
+            )));
+        }
+        if routes::ListLinks::default().handle(ctx).await?.links.len() >= USER_LINKS_MAX {
+            return Err(invalid_argument(format!(
+                "A user can have at most {USER_LINKS_MAX} share links. Revoke some first."
+            )));
+        }
+        let credential = Credential::random().map_err(|_| ErrorCode::InternalError)?;
+        let token = format!("{}{}", credential.access_key, credential.secret_key);
+        let mut key = service_accounts::new_account(credential, None);
+        let attributes = ServiceAccountAttributes {
+            policy: Some(link_policy(&request.target)),
+            name: Some(LINK_ACCOUNT_NAME.to_owned()),
+            description: request.description,
+            ..ServiceAccountAttributes::default()
+        };
+        service_accounts::apply_attributes(attributes, &mut key, ctx.now.as_millis())?;
+        key.expires_ms = Some(ctx.now.as_millis() + lifetime_ms);
+        let key = service_accounts::create(key, ctx.parent_user().to_owned(), ctx).await?;
+        let state = ctx.cluster_state.view();
+        let stored = state
+            .identities
+            .service_accounts
+            .get(&key.credential.access_key);
+        let link = stored.and_then(|key| describe(key, ctx));
+        let link = link.ok_or(ErrorCode::OperationAborted)?;
+        Ok(CreatedLink { link, token })
     }
-    let credential = Credential::random().map_err(|_| ErrorCode::InternalError)?;
-    let token = format!("{}{}", credential.access_key, credential.secret_key);
-    let mut key = service_accounts::new_account(credential, None);
-    let attributes = ServiceAccountAttributes {
-        policy: Some(link_policy(&request.target)),
-        name: Some(LINK_ACCOUNT_NAME.to_owned()),
-        description: request.description,
-        ..ServiceAccountAttributes::default()
-    };
-    service_accounts::apply_attributes(attributes, &mut key, ctx.now.as_millis())?;
-    key.expires_ms = Some(ctx.now.as_millis() + lifetime_ms);
-    let key = service_accounts::create(key, ctx.parent_user().to_owned(), ctx).await?;
-    let state = ctx.cluster_state.view();
-    let stored = state
-        .identities
-        .service_accounts
-        .get(&key.credential.access_key);
-    let link = stored.and_then(|key| describe(key, ctx));
-    let link = link.ok_or(ErrorCode::OperationAborted)?;
-    Ok(CreatedLink { link, token })
 }
 
 /// Validates the key, and gives the version ID the form that policy conditions compare.

@@ -7,20 +7,22 @@ use admin_types::iam::{
     GroupMapping, NAME_LEN_MAX, PolicyAttachmentRequest, PolicyAttachmentResponse, PolicyEntities,
     PolicyInfo, PolicyMapping, UserMapping, is_valid_name,
 };
+use admin_types::routes;
+use admin_types::routes::parameters::{Realm, parse_bucket};
 use auth::{BUILT_IN, DistinguishedName, Policy, built_in};
 use cluster_state::{
-    AssignMode, Identities, IdentityChange, IndexKey, PolicyTarget, PolicyText, User,
+    AssignMode, Identities, IdentityChange, IndexKey, PolicyTarget, PolicyText, Subject, User,
 };
+use iam::map_propose_error;
 use s3_types::{ErrorCode, S3Error};
 use serde_json::Value;
+use sts::LdapGroup;
 use types::BucketName;
 
 use crate::context::AdminContext;
-use crate::iam::{EntityFilter, PolicyDetail, Realm};
-use crate::providers::ldap::LdapGroup;
-use crate::response::{
-    AdminResponse, empty_response, format_time, json_response, map_propose_error, raw_json_response,
-};
+use crate::handler::Handler;
+use crate::iam::realm_of;
+use crate::response::{AdminResponse, format_time, json_response, raw_json_response};
 
 /// Validates a policy or group name.
 pub(crate) fn check_name(name: &str) -> Result<(), S3Error> {
@@ -37,12 +39,13 @@ pub(crate) fn check_name(name: &str) -> Result<(), S3Error> {
     }
 }
 
-/// Creates or replaces a policy.
-pub(crate) async fn add(name: String, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-    let text = support::decode_text(&ctx.body)
-        .map_err(|error| S3Error::new(ErrorCode::XMinioMalformedIAMPolicy, error.to_string()))?;
-    let change = prepare(name, &text)?;
-    ctx.change_iam(change).await.map(|()| empty_response())
+impl Handler for routes::AddPolicy {
+    async fn handle(self, ctx: &AdminContext) -> Result<(), S3Error> {
+        let text = support::decode_text(&ctx.body).map_err(|error| {
+            S3Error::new(ErrorCode::XMinioMalformedIAMPolicy, error.to_string())
+        })?;
+        ctx.change_iam(prepare(self.name, &text)?).await
+    }
 }
 
 /// Validates a policy, and returns the change that stores it.
@@ -62,35 +65,39 @@ pub(crate) fn prepare(name: String, text: &str) -> Result<IdentityChange, S3Erro
     Ok(IdentityChange::SetPolicy { name, text })
 }
 
-/// Removes a policy, if it exists. Removing an overridden built-in policy restores the original.
-pub(crate) async fn remove(name: String, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-    let replaced = ctx.state.identities.policies.contains_key(&name);
-    if built_in(&name).is_some() && !replaced {
-        let message = "A built-in policy cannot be removed.";
-        return Err(S3Error::new(ErrorCode::XMinioIAMActionNotAllowed, message));
-    }
-    match ctx.change_iam(IdentityChange::RemovePolicy { name }).await {
-        Err(error) if error.code != ErrorCode::XMinioAdminNoSuchPolicy => Err(error),
-        _ => Ok(empty_response()),
+impl Handler for routes::RemovePolicy {
+    /// Removes a policy, if it exists. Removing an overridden built-in policy restores the
+    /// original.
+    async fn handle(self, ctx: &AdminContext) -> Result<(), S3Error> {
+        let name = self.name;
+        let replaced = ctx.state.identities.policies.contains_key(&name);
+        if built_in(&name).is_some() && !replaced {
+            let message = "A built-in policy cannot be removed.";
+            return Err(S3Error::new(ErrorCode::XMinioIAMActionNotAllowed, message));
+        }
+        match ctx.change_iam(IdentityChange::RemovePolicy { name }).await {
+            Err(error) if error.code != ErrorCode::XMinioAdminNoSuchPolicy => Err(error),
+            _ => Ok(()),
+        }
     }
 }
 
-pub(crate) fn list(
-    bucket: Option<&BucketName>,
-    ctx: &AdminContext,
-) -> Result<AdminResponse, S3Error> {
-    let read = |name| {
-        Some((
-            name,
-            policy_json(&policy_text(&ctx.state.identities, name)?),
-        ))
-    };
-    json_response(
-        &names(bucket, ctx)
-            .into_iter()
-            .filter_map(read)
-            .collect::<BTreeMap<_, _>>(),
-    )
+impl Handler for routes::ListPolicies {
+    async fn handle(self, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+        let bucket = self.bucket.as_deref().map(parse_bucket).transpose()?;
+        let read = |name| {
+            Some((
+                name,
+                policy_json(&policy_text(&ctx.state.identities, name)?),
+            ))
+        };
+        json_response(
+            &names(bucket.as_ref(), ctx)
+                .into_iter()
+                .filter_map(read)
+                .collect::<BTreeMap<_, _>>(),
+        )
+    }
 }
 
 /// Returns the names of all policies, or of those that refer to `bucket`.
@@ -106,22 +113,22 @@ pub(crate) fn names<'a>(bucket: Option<&BucketName>, ctx: &'a AdminContext) -> B
     .collect()
 }
 
-pub(crate) fn info(
-    name: &str,
-    detail: PolicyDetail,
-    ctx: &AdminContext,
-) -> Result<AdminResponse, S3Error> {
-    let policy = ctx.state.identities.policies.get(name);
-    let text =
-        policy_text(&ctx.state.identities, name).ok_or(ErrorCode::XMinioAdminNoSuchPolicy)?;
-    match detail {
-        PolicyDetail::Document => Ok(raw_json_response(text.into_owned())),
-        PolicyDetail::WithDates => json_response(&PolicyInfo {
+impl Handler for routes::GetPolicy {
+    async fn handle(self, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+        let name = self.name.as_str();
+        ctx.report_revision(Subject::Policy(name));
+        let policy = ctx.state.identities.policies.get(name);
+        let text =
+            policy_text(&ctx.state.identities, name).ok_or(ErrorCode::XMinioAdminNoSuchPolicy)?;
+        if !self.with_dates {
+            return Ok(raw_json_response(text.into_owned()));
+        }
+        json_response(&PolicyInfo {
             policy_name: name.to_owned(),
             policy: policy_json(&text),
             create_date: policy.map(|policy| format_time(policy.created_ms)),
             update_date: policy.map(|policy| format_time(policy.changed_ms)),
-        }),
+        })
     }
 }
 
@@ -136,17 +143,27 @@ pub(crate) fn policy_json(text: &str) -> Value {
     serde_json::from_str(text).unwrap_or_default()
 }
 
+impl Handler for routes::SetPolicies {
+    async fn handle(self, ctx: &AdminContext) -> Result<(), S3Error> {
+        let target = if self.is_group {
+            PolicyTarget::Group(self.name)
+        } else {
+            PolicyTarget::User(self.name)
+        };
+        set(target, self.policies, ctx).await
+    }
+}
+
 /// Replaces the policies of a user or group.
 pub(crate) async fn set(
     target: PolicyTarget,
     policies: BTreeSet<String>,
     ctx: &AdminContext,
-) -> Result<AdminResponse, S3Error> {
+) -> Result<(), S3Error> {
     let assignment = AssignMode::Replace;
     let (target, group) = resolve_target(target, Realm::Builtin, assignment, ctx).await?;
     assign(target, assignment, policies, ctx).await?;
-    bind_group(group, ctx).await?;
-    Ok(empty_response())
+    bind_group(group, ctx).await
 }
 
 /// Resolves a user or group name. LDAP names are looked up on the server and returned as normalized
@@ -158,7 +175,7 @@ async fn resolve_target(
     ctx: &AdminContext,
 ) -> Result<(PolicyTarget, Option<LdapGroup>), S3Error> {
     let (PolicyTarget::User(name) | PolicyTarget::Group(name)) = &entity;
-    if realm == Realm::Builtin && realm.contains(name) {
+    if realm == Realm::Builtin && realm_of(name) == realm {
         return Ok((entity, None));
     }
     let dn = DistinguishedName::parse(name).map(|name| name.to_string());
@@ -199,7 +216,7 @@ async fn assign(
 ) -> Result<(), S3Error> {
     // The LDAP group may be newer than the last sync.
     let is_new = matches!(&target, PolicyTarget::Group(name)
-        if Realm::Ldap.contains(name) && !ctx.state.identities.groups.contains_key(name));
+        if realm_of(name) == Realm::Ldap && !ctx.state.identities.groups.contains_key(name));
     ctx.change_iam(IdentityChange::AssignPolicies {
         target,
         mode: assignment,
@@ -212,13 +229,36 @@ async fn assign(
     Ok(())
 }
 
-/// Attaches policies to a user or group, or detaches them.
-pub(crate) async fn attach_or_detach(
+impl Handler for routes::AttachPolicies {
+    async fn handle(self, ctx: &AdminContext) -> Result<PolicyAttachmentResponse, S3Error> {
+        attach_or_detach(
+            self.realm,
+            AssignMode::Attach,
+            Self::read_body(ctx).await?,
+            ctx,
+        )
+        .await
+    }
+}
+
+impl Handler for routes::DetachPolicies {
+    async fn handle(self, ctx: &AdminContext) -> Result<PolicyAttachmentResponse, S3Error> {
+        attach_or_detach(
+            self.realm,
+            AssignMode::Detach,
+            Self::read_body(ctx).await?,
+            ctx,
+        )
+        .await
+    }
+}
+
+async fn attach_or_detach(
     realm: Realm,
     assignment: AssignMode,
+    request: PolicyAttachmentRequest,
     ctx: &AdminContext,
-) -> Result<AdminResponse, S3Error> {
-    let request: PolicyAttachmentRequest = ctx.decrypt_json_body().await?;
+) -> Result<PolicyAttachmentResponse, S3Error> {
     let entity = match (request.user, request.group) {
         (user, group) if group.is_empty() && !user.is_empty() => PolicyTarget::User(user),
         (user, group) if user.is_empty() && !group.is_empty() => PolicyTarget::Group(group),
@@ -247,51 +287,48 @@ pub(crate) async fn attach_or_detach(
         (None, changed)
     };
     let updated_at = format_time(ctx.now.as_millis());
-    let response = PolicyAttachmentResponse {
+    Ok(PolicyAttachmentResponse {
         policies_attached,
         policies_detached,
         updated_at,
-    };
-    ctx.encrypted_json_response(&response).await
+    })
 }
 
-/// Lists the policy mappings of a realm by user, group and policy.
-pub(crate) async fn entities(
-    realm: Realm,
-    entity: &EntityFilter,
-    ctx: &AdminContext,
-) -> Result<AdminResponse, S3Error> {
-    let identities = &ctx.state.identities;
-    let all = *entity == EntityFilter::default();
-    let is_selected = |names: &BTreeSet<String>, name: &str| all || names.contains(name);
-    let is_listed =
-        |names: &BTreeSet<String>, name: &str| realm.contains(name) && is_selected(names, name);
-    let groups = identities.groups.iter();
-    let groups = groups
-        .filter(|(name, group)| is_listed(&entity.groups, name) && !group.policies.is_empty());
-    let users = identities.users.iter();
-    let users = users.filter(|(name, _)| is_listed(&entity.users, name));
-    let users = users.map(|(name, user)| user_mapping(identities, name, user));
-    let has_any =
-        |user: &UserMapping| !user.policies.is_empty() || !user.member_of_mappings.is_empty();
-    let attached = identities.users.values().flat_map(|user| &user.policies);
-    let via_groups = identities.groups.values().flat_map(|group| &group.policies);
-    let policies: BTreeSet<&String> = attached.chain(via_groups).collect();
-    let policies = policies
-        .into_iter()
-        .filter(|name| is_selected(&entity.policies, name));
-    let policies = policies.map(|name| policy_mapping(identities, realm, name));
-    let mappings = PolicyEntities {
-        timestamp: format_time(ctx.now.as_millis()),
-        user_mappings: users.filter(has_any).collect(),
-        group_mappings: groups
-            .map(|(name, group)| group_mapping(name, &group.policies))
-            .collect(),
-        policy_mappings: policies
-            .filter(|entity| !entity.users.is_empty() || !entity.groups.is_empty())
-            .collect(),
-    };
-    ctx.encrypted_json_response(&mappings).await
+impl Handler for routes::ListPolicyEntities {
+    async fn handle(self, ctx: &AdminContext) -> Result<PolicyEntities, S3Error> {
+        let realm = self.realm;
+        let identities = &ctx.state.identities;
+        let all = self.users.is_empty() && self.groups.is_empty() && self.policies.is_empty();
+        let is_selected = |names: &BTreeSet<String>, name: &str| all || names.contains(name);
+        let is_listed = |names: &BTreeSet<String>, name: &str| {
+            realm_of(name) == realm && is_selected(names, name)
+        };
+        let groups = identities.groups.iter();
+        let groups = groups
+            .filter(|(name, group)| is_listed(&self.groups, name) && !group.policies.is_empty());
+        let users = identities.users.iter();
+        let users = users.filter(|(name, _)| is_listed(&self.users, name));
+        let users = users.map(|(name, user)| user_mapping(identities, name, user));
+        let has_any =
+            |user: &UserMapping| !user.policies.is_empty() || !user.member_of_mappings.is_empty();
+        let attached = identities.users.values().flat_map(|user| &user.policies);
+        let via_groups = identities.groups.values().flat_map(|group| &group.policies);
+        let policies: BTreeSet<&String> = attached.chain(via_groups).collect();
+        let policies = policies
+            .into_iter()
+            .filter(|name| is_selected(&self.policies, name));
+        let policies = policies.map(|name| policy_mapping(identities, realm, name));
+        Ok(PolicyEntities {
+            timestamp: format_time(ctx.now.as_millis()),
+            user_mappings: users.filter(has_any).collect(),
+            group_mappings: groups
+                .map(|(name, group)| group_mapping(name, &group.policies))
+                .collect(),
+            policy_mappings: policies
+                .filter(|entity| !entity.users.is_empty() || !entity.groups.is_empty())
+                .collect(),
+        })
+    }
 }
 
 fn group_mapping(name: &str, policies: &BTreeSet<String>) -> GroupMapping {
@@ -320,7 +357,7 @@ fn policy_mapping(identities: &Identities, realm: Realm, policy: &str) -> Policy
     let groups = identities.groups.find(key()).map(|(name, _)| name.clone());
     PolicyMapping {
         policy: policy.to_owned(),
-        users: users.filter(|name| realm.contains(name)).collect(),
-        groups: groups.filter(|name| realm.contains(name)).collect(),
+        users: users.filter(|name| realm_of(name) == realm).collect(),
+        groups: groups.filter(|name| realm_of(name) == realm).collect(),
     }
 }

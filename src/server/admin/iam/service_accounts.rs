@@ -1,24 +1,27 @@
 //! Handlers for service accounts: access keys that users create for applications.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use admin_types::access_keys::{
     AccessKeyInfo, AddServiceAccountRequest, AddServiceAccountResponse, Credentials,
-    ServiceAccountAttributes, ServiceAccountList, UpdateServiceAccountRequest, UserKeys,
+    ServiceAccountAttributes, ServiceAccountList, UserKeys,
 };
 use admin_types::iam::SERVICE_ACCOUNT_LIFETIME_MS;
+use admin_types::routes;
+use admin_types::routes::parameters::{KeyTypes, Realm, invalid_argument};
 use auth::{Action, Policy, Resource};
-use cluster_state::{Command, Credential, IdentityChange, IndexKey, ServiceAccount};
+use cluster_state::{Command, Credential, IdentityChange, IndexKey, ServiceAccount, Subject};
 use iam::RequestContext;
 use s3_types::{ErrorCode, S3Error, parse_iso8601};
 use serde_json::{Value, json};
 
 use crate::context::{AdminContext, delegation};
+use crate::handler::Handler;
+use crate::handler::access::{Access, Caller};
 use crate::iam::account::merged_policy;
 use crate::iam::users::check_credential;
-use crate::iam::{KeyTypes, Realm, UserFilter, federated_keys, links, sessions};
-use crate::request::invalid_argument;
-use crate::response::{AdminResponse, format_time, no_content_response};
+use crate::iam::{federated_keys, links, realm_of, sessions};
+use crate::response::{AdminResponse, confidential_response, format_time, to_json};
 
 const POLICY_MAX: usize = 4096;
 const NAME_LEN_MAX: usize = 256;
@@ -105,9 +108,32 @@ pub(crate) fn new_account(credential: Credential, owner: Option<String>) -> Serv
     }
 }
 
+impl Handler for routes::AddServiceAccount {
+    fn refine(&self, caller: &Caller<'_>, access: &mut Access) {
+        access.is_self_service = caller.has_self_service();
+        access.has_lifetime = true;
+    }
+
+    async fn handle(self, ctx: &AdminContext) -> Result<AddServiceAccountResponse, S3Error> {
+        add(Self::read_body(ctx).await?, ctx).await
+    }
+}
+
+impl Handler for routes::AddLdapServiceAccount {
+    fn refine(&self, caller: &Caller<'_>, access: &mut Access) {
+        routes::AddServiceAccount.refine(caller, access);
+    }
+
+    async fn handle(self, ctx: &AdminContext) -> Result<AddServiceAccountResponse, S3Error> {
+        routes::AddServiceAccount.handle(ctx).await
+    }
+}
+
 /// Creates a service account for the caller or, with permission, for another user.
-pub(crate) async fn add(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-    let new: AddServiceAccountRequest = ctx.decrypt_json_body().await?;
+async fn add(
+    new: AddServiceAccountRequest,
+    ctx: &AdminContext,
+) -> Result<AddServiceAccountResponse, S3Error> {
     let non_empty = |key: Option<String>| key.filter(|key| !key.is_empty());
     let generated = Credential::random().map_err(|_| ErrorCode::InternalError)?;
     let credential = Credential {
@@ -123,8 +149,7 @@ pub(crate) async fn add(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
         secret_key: key.credential.secret_key.clone(),
         expiration: key.expires_ms.map(format_time),
     };
-    ctx.encrypted_json_response(&AddServiceAccountResponse { credentials })
-        .await
+    Ok(AddServiceAccountResponse { credentials })
 }
 
 /// Authorizes and stores a new service account of `owner`, and returns it as stored.
@@ -241,46 +266,52 @@ pub(crate) fn with_min_lifetime(requester: &RequestContext) -> RequestContext {
     )
 }
 
-pub(crate) async fn update(name: &str, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-    let mut changes: UpdateServiceAccountRequest = ctx.decrypt_json_body().await?;
-    let existing = find(name, ctx)?;
-    let mut key = existing.clone();
-    let replaces = Some(existing.revision);
-    if let Some(secret_key) = changes.secret_key.filter(|secret| !secret.is_empty()) {
-        key.credential.secret_key = secret_key;
-        check_credential(&key.credential)?;
+impl Handler for routes::UpdateServiceAccount {
+    fn refine(&self, caller: &Caller<'_>, access: &mut Access) {
+        access.is_self_service = caller.owns_key(&self.access_key);
+        access.has_lifetime = true;
     }
-    // As in MinIO, a blank document removes the policy. A document with only a version allows
-    // nothing.
-    let is_blank = |policy: &mut Value| {
-        let blanks = [json!(null), json!(""), json!([])];
-        let fields = policy.as_object();
-        fields.is_some_and(|fields| fields.values().all(|value| blanks.contains(value)))
-    };
-    if changes.attributes.policy.take_if(is_blank).is_some() {
-        key.policy = None;
+
+    async fn handle(self, ctx: &AdminContext) -> Result<(), S3Error> {
+        let mut changes = Self::read_body(ctx).await?;
+        let existing = find(&self.access_key, ctx)?;
+        let mut key = existing.clone();
+        let replaces = Some(existing.revision);
+        if let Some(secret_key) = changes.secret_key.filter(|secret| !secret.is_empty()) {
+            key.credential.secret_key = secret_key;
+            check_credential(&key.credential)?;
+        }
+        // As in MinIO, a blank document removes the policy. A document with only a version allows
+        // nothing.
+        let is_blank = |policy: &mut Value| {
+            let blanks = [json!(null), json!(""), json!([])];
+            let fields = policy.as_object();
+            fields.is_some_and(|fields| fields.values().all(|value| blanks.contains(value)))
+        };
+        if changes.attributes.policy.take_if(is_blank).is_some() {
+            key.policy = None;
+        }
+        apply_attributes(changes.attributes, &mut key, ctx.now.as_millis())?;
+        let adds_access = delegation::adds_access(existing, &key);
+        // Any write of a link would bind it to the bucket that has the name now.
+        if (adds_access || existing.has_link_name()) && ctx.state.is_key_revoked(existing) {
+            return Err(invalid_argument(
+                "The access key was revoked. Create a new one.",
+            ));
+        }
+        if key.federated.is_some() && adds_access {
+            federated_keys::apply_grant(&mut key, ctx.owner_of(existing), ctx)?;
+        }
+        if key.expires_ms != existing.expires_ms {
+            let requester = with_lifetime(&key, ctx);
+            let action = Action::CreateServiceAccount;
+            requester.check_not_denied(&ctx.state, action, &Resource::Service)?;
+        }
+        let is_self_service = ctx.owner_of(existing) == ctx.account_name();
+        authorize_with_lifetime(Action::UpdateServiceAccount, &key, is_self_service, ctx)?;
+        delegation::check_key(Some(existing), &key, ctx)?;
+        set(key, replaces, ctx).await
     }
-    apply_attributes(changes.attributes, &mut key, ctx.now.as_millis())?;
-    let adds_access = delegation::adds_access(existing, &key);
-    // Any write of a link would bind it to the bucket that has the name now.
-    if (adds_access || existing.has_link_name()) && ctx.state.is_key_revoked(existing) {
-        return Err(invalid_argument(
-            "The access key was revoked. Create a new one.",
-        ));
-    }
-    if key.federated.is_some() && adds_access {
-        federated_keys::apply_grant(&mut key, ctx.owner_of(existing), ctx)?;
-    }
-    if key.expires_ms != existing.expires_ms {
-        let requester = with_lifetime(&key, ctx);
-        let action = Action::CreateServiceAccount;
-        requester.check_not_denied(&ctx.state, action, &Resource::Service)?;
-    }
-    let is_self_service = ctx.owner_of(existing) == ctx.account_name();
-    authorize_with_lifetime(Action::UpdateServiceAccount, &key, is_self_service, ctx)?;
-    delegation::check_key(Some(existing), &key, ctx)?;
-    set(key, replaces, ctx).await?;
-    Ok(no_content_response())
 }
 
 async fn set(
@@ -301,13 +332,22 @@ async fn set(
     ctx.propose(command.for_bucket(name.as_str(), id)).await
 }
 
-pub(crate) async fn remove(name: String, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+impl Handler for routes::RemoveServiceAccount {
+    fn refine(&self, caller: &Caller<'_>, access: &mut Access) {
+        access.is_self_service = caller.owns_key(&self.access_key);
+    }
+
+    async fn handle(self, ctx: &AdminContext) -> Result<(), S3Error> {
+        remove(self.access_key, ctx).await
+    }
+}
+
+pub(crate) async fn remove(name: String, ctx: &AdminContext) -> Result<(), S3Error> {
     let missing =
         |error: S3Error| S3Error::new(error.code, "The specified service account is not found");
     delegation::check_owner(find(&name, ctx).map_err(missing)?, ctx)?;
     ctx.change_iam(IdentityChange::RemoveServiceAccount { name })
-        .await?;
-    Ok(no_content_response())
+        .await
 }
 
 fn key_info(key: &ServiceAccount, ctx: &AdminContext) -> AccessKeyInfo {
@@ -325,8 +365,32 @@ fn key_info(key: &ServiceAccount, ctx: &AdminContext) -> AccessKeyInfo {
     }
 }
 
-pub(crate) async fn info(name: &str, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-    let key = find(name, ctx)?;
+impl Handler for routes::GetServiceAccount {
+    fn refine(&self, caller: &Caller<'_>, access: &mut Access) {
+        access.is_self_service = caller.owns_key(&self.access_key);
+    }
+
+    async fn handle(self, ctx: &AdminContext) -> Result<AccessKeyInfo, S3Error> {
+        ctx.report_revision(Subject::ServiceAccount(&self.access_key));
+        Ok(describe(find(&self.access_key, ctx)?, ctx))
+    }
+}
+
+impl Handler for routes::GetAccessKey {
+    fn refine(&self, caller: &Caller<'_>, access: &mut Access) {
+        access.is_self_service = caller.owns_key(&self.access_key);
+    }
+
+    async fn handle(self, ctx: &AdminContext) -> Result<AccessKeyInfo, S3Error> {
+        match find(&self.access_key, ctx) {
+            Ok(key) => Ok(describe(key, ctx)),
+            Err(_) => sessions::info(&self.access_key, ctx).await,
+        }
+    }
+}
+
+/// Describes a service account with its effective policy.
+fn describe(key: &ServiceAccount, ctx: &AdminContext) -> AccessKeyInfo {
     let mut info = key_info(key, ctx);
     if key.policy.is_none() {
         let owner = key.to_owner();
@@ -335,83 +399,120 @@ pub(crate) async fn info(name: &str, ctx: &AdminContext) -> Result<AdminResponse
     info.user_type = Some("Service Account".to_owned());
     info.user_provider = Some(if key.federated.is_some() {
         ctx.owner_of(key).split(['-', '=']).take(1).collect()
-    } else if Realm::Ldap.contains(ctx.owner_of(key)) {
+    } else if realm_of(ctx.owner_of(key)) == Realm::Ldap {
         "ldap".to_owned()
     } else {
         "builtin".to_owned()
     });
-    ctx.encrypted_json_response(&info).await
+    info
 }
 
-/// Lists the service accounts of one user.
-pub(crate) async fn list(user: Option<&str>, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-    let accounts = accounts_of_user(user.unwrap_or(ctx.parent_user()), ctx);
-    if ctx.has_strict_parser {
-        let brief = |key: &AccessKeyInfo| json!({ "accessKey": key.access_key, "expiration": key.expiration });
-        let accounts = Vec::from_iter(accounts.iter().map(brief));
-        return ctx
-            .encrypted_json_response(&json!({ "accounts": accounts }))
-            .await;
+impl Handler for routes::ListServiceAccounts {
+    fn refine(&self, caller: &Caller<'_>, access: &mut Access) {
+        access.is_self_service = caller.is_user(self.user.as_deref().unwrap_or(caller.account));
     }
-    ctx.encrypted_json_response(&ServiceAccountList { accounts })
-        .await
+
+    async fn handle(self, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+        let accounts = accounts_of_user(self.user.as_deref().unwrap_or(ctx.parent_user()), ctx);
+        let document = if ctx.has_strict_parser {
+            let brief = |key: &AccessKeyInfo| json!({ "accessKey": key.access_key, "expiration": key.expiration });
+            to_json(&json!({ "accounts": Vec::from_iter(accounts.iter().map(brief)) }))
+        } else {
+            to_json(&ServiceAccountList { accounts })
+        };
+        document.map(confidential_response)
+    }
 }
 
-/// Lists the service accounts and sessions of an LDAP user.
-pub(crate) async fn list_ldap(
-    user: &str,
-    key_types: KeyTypes,
-    ctx: &AdminContext,
-) -> Result<AdminResponse, S3Error> {
-    let user = ctx.resolve_user_name(user);
-    ctx.encrypted_json_response(&keys_by_user(vec![user], key_types, ctx).await.get(user))
-        .await
+impl Handler for routes::ListLdapUserKeys {
+    fn refine(&self, caller: &Caller<'_>, access: &mut Access) {
+        access.is_self_service = caller.is_user(&self.user);
+    }
+
+    async fn handle(self, ctx: &AdminContext) -> Result<UserKeys, S3Error> {
+        let user = ctx.resolve_user_name(&self.user);
+        let mut keys = keys_by_user(vec![user], self.types, ctx).await;
+        Ok(keys.remove(user).unwrap_or_default())
+    }
 }
 
-/// Lists the service accounts and sessions of the selected users of a realm.
-pub(crate) async fn list_bulk(
+impl Handler for routes::ListAccessKeys {
+    fn refine(&self, caller: &Caller<'_>, access: &mut Access) {
+        access.select(listing_action(self.all));
+        access.is_self_service = !self.all && caller.is_each_user(&self.users);
+    }
+
+    async fn handle(self, ctx: &AdminContext) -> Result<BTreeMap<String, UserKeys>, S3Error> {
+        list_bulk(Realm::Builtin, self.all, &self.users, self.types, ctx).await
+    }
+}
+
+impl Handler for routes::ListLdapKeys {
+    fn refine(&self, caller: &Caller<'_>, access: &mut Access) {
+        access.select(listing_action(self.all));
+        access.is_self_service = !self.all && caller.is_each_user(&self.users);
+    }
+
+    async fn handle(self, ctx: &AdminContext) -> Result<BTreeMap<String, UserKeys>, S3Error> {
+        list_bulk(Realm::Ldap, self.all, &self.users, self.types, ctx).await
+    }
+}
+
+/// Returns the action that the router checks for a listing of the keys of all or some users.
+pub(crate) fn listing_action(all: bool) -> Action {
+    if all {
+        Action::ListUsers
+    } else {
+        Action::ListServiceAccounts
+    }
+}
+
+/// Lists the service accounts and sessions of all users of a realm, of `users`, or else of the
+/// caller.
+async fn list_bulk(
     realm: Realm,
-    user_filter: &UserFilter,
+    all: bool,
+    users: &BTreeSet<String>,
     key_types: KeyTypes,
     ctx: &AdminContext,
-) -> Result<AdminResponse, S3Error> {
-    let users: Vec<&str> = match user_filter {
-        UserFilter::Only(users) if users.is_empty() => vec![ctx.parent_user()],
-        UserFilter::Only(users) if realm == Realm::Ldap => users
+) -> Result<BTreeMap<String, UserKeys>, S3Error> {
+    let users: Vec<&str> = if all {
+        ctx.authorize(Action::ListServiceAccounts)?;
+        let users = ctx.state.identities.users.keys().map(String::as_str);
+        let all = users.chain([ctx.root_access_key()]);
+        all.filter(|name| realm_of(name) == realm).collect()
+    } else if users.is_empty() {
+        vec![ctx.parent_user()]
+    } else if realm == Realm::Ldap {
+        users
             .iter()
             .map(|name| ctx.resolve_user_name(name))
-            .collect(),
-        UserFilter::Only(users) => users.iter().map(String::as_str).collect(),
-        UserFilter::All => {
-            ctx.authorize(Action::ListServiceAccounts)?;
-            let users = ctx.state.identities.users.keys().map(String::as_str);
-            let all = users.chain([ctx.root_access_key()]);
-            all.filter(|name| realm.contains(name)).collect()
-        }
+            .collect()
+    } else {
+        users.iter().map(String::as_str).collect()
     };
-    ctx.encrypted_json_response(&keys_by_user(users, key_types, ctx).await)
-        .await
+    Ok(keys_by_user(users, key_types, ctx).await)
 }
 
-async fn keys_by_user<'a>(
-    users: Vec<&'a str>,
+async fn keys_by_user(
+    users: Vec<&str>,
     key_types: KeyTypes,
     ctx: &AdminContext,
-) -> BTreeMap<&'a str, UserKeys> {
+) -> BTreeMap<String, UserKeys> {
     let only = match users[..] {
         [user] if user != ctx.root_access_key() => Some(user),
         _ => None,
     };
     let sessions = sessions::list_by_owner(key_types, only, ctx).await;
-    let user_entry = |user| {
-        let service_accounts = if key_types.service_accounts {
+    let user_entry = |user: &str| {
+        let service_accounts = if key_types.has_service_accounts() {
             accounts_of_user(user, ctx)
         } else {
             Vec::new()
         };
         let sts_keys = sessions.get(user).cloned().unwrap_or_default();
         (
-            user,
+            user.to_owned(),
             UserKeys {
                 service_accounts,
                 sts_keys,

@@ -3,17 +3,19 @@
 use std::collections::BTreeMap;
 
 use admin_types::iam::{
-    ACCESS_KEY_LEN_MIN, AddUserRequest, AddUserScope, SECRET_KEY_LEN, SecretKeyCandidate, UserInfo,
+    ACCESS_KEY_LEN_MIN, AddUserScope, SECRET_KEY_LEN, SecretKeyCandidate, UserInfo,
 };
+use admin_types::routes;
+use admin_types::routes::parameters::{AccountStatus, Realm, parse_bucket, split_names};
 use auth::{AccessKey, Action, SecretKey};
-use cluster_state::{Credential, IdentityChange, PolicyTarget, User};
+use cluster_state::{Credential, IdentityChange, PolicyTarget, Subject, User};
 use s3_types::{ErrorCode, S3Error};
-use types::BucketName;
 
 use crate::context::{AdminContext, delegation};
-use crate::iam::{AccountStatus, Realm, policies};
-use crate::request::split_names;
-use crate::response::{AdminResponse, empty_response, format_time, json_response};
+use crate::handler::Handler;
+use crate::handler::access::{Access, Caller};
+use crate::iam::{policies, realm_of};
+use crate::response::format_time;
 
 fn user_info(user: &User) -> UserInfo {
     let policies = user.policies.iter().map(String::as_str);
@@ -32,7 +34,7 @@ pub(crate) fn status_label(enabled: bool) -> String {
 }
 
 /// Checks that a credential can sign requests and meets the length limits.
-pub fn check_credential(credential: &Credential) -> Result<(), S3Error> {
+pub(crate) fn check_credential(credential: &Credential) -> Result<(), S3Error> {
     let name = &credential.access_key;
     let secret = &credential.secret_key;
     if name.len() < ACCESS_KEY_LEN_MIN || AccessKey::parse(name).is_none() {
@@ -52,54 +54,63 @@ pub fn check_credential(credential: &Credential) -> Result<(), S3Error> {
     }
 }
 
-/// Creates a user, or changes the secret key of an existing one.
-pub(crate) async fn add(name: String, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-    let new: AddUserRequest = ctx.decrypt_json_body().await?;
-    let credential = Credential {
-        access_key: name,
-        secret_key: new.secret_key,
-    };
-    check_credential(&credential)?;
-    let user = PolicyTarget::User(credential.access_key.clone());
-    let requested = split_names(&new.policy);
-    if !requested.is_empty() {
-        // Every user may call this route to change their own secret, so attaching policies needs a
-        // separate check.
-        ctx.authorize(Action::AttachUserOrGroupPolicy)?;
-        let known = policies::names(None, ctx);
-        if !requested.iter().all(|name| known.contains(name.as_str())) {
-            return Err(ErrorCode::XMinioAdminNoSuchPolicy.into());
+impl Handler for routes::AddUser {
+    fn refine(&self, caller: &Caller<'_>, access: &mut Access) {
+        access.is_self_service = caller.is_user(&self.access_key);
+        // Changing one's own password requires the current one.
+        access.is_denied |=
+            caller.is_console && caller.is_session() && self.access_key == caller.account;
+    }
+
+    async fn handle(self, ctx: &AdminContext) -> Result<(), S3Error> {
+        let name = self.access_key;
+        let new = Self::read_body(ctx).await?;
+        let credential = Credential {
+            access_key: name,
+            secret_key: new.secret_key,
+        };
+        check_credential(&credential)?;
+        let user = PolicyTarget::User(credential.access_key.clone());
+        let requested = split_names(&new.policy);
+        if !requested.is_empty() {
+            // Every user may call this route to change their own secret, so attaching policies
+            // needs a separate check.
+            ctx.authorize(Action::AttachUserOrGroupPolicy)?;
+            let known = policies::names(None, ctx);
+            if !requested.iter().all(|name| known.contains(name.as_str())) {
+                return Err(ErrorCode::XMinioAdminNoSuchPolicy.into());
+            }
         }
-    }
-    let enabled = match new.status.as_str() {
-        "" | "enabled" => true,
-        "disabled" => false,
-        _ => return Err(ErrorCode::XMinioAdminInvalidArgument.into()),
-    };
-    let name = credential.access_key.clone();
-    // Decrypting the body takes long enough for `ctx.state` to miss a concurrent creation.
-    let exists = ctx
-        .cluster_state
-        .view()
-        .identities
-        .users
-        .contains_key(&name);
-    if exists && new.only == Some(AddUserScope::Create) {
-        return Ok(empty_response());
-    }
-    let is_own = ctx.requester.identity().user() == Some(&name);
-    if enabled && is_own || new.only == Some(AddUserScope::SecretKey) {
-        ctx.change_iam(IdentityChange::SetSecret { credential })
-            .await?;
-    } else {
-        for change in prepare(credential, enabled, ctx)? {
-            ctx.change_iam(change).await?;
+        let enabled = match new.status.as_str() {
+            "" | "enabled" => true,
+            "disabled" => false,
+            _ => return Err(ErrorCode::XMinioAdminInvalidArgument.into()),
+        };
+        let name = credential.access_key.clone();
+        // Decrypting the body takes long enough for `ctx.state` to miss a concurrent creation.
+        let exists = ctx
+            .cluster_state
+            .view()
+            .identities
+            .users
+            .contains_key(&name);
+        if exists && new.only == Some(AddUserScope::Create) {
+            return Ok(());
         }
-    }
-    if requested.is_empty() {
-        Ok(empty_response())
-    } else {
-        policies::set(user, requested, ctx).await
+        let is_own = ctx.requester.identity().user() == Some(&name);
+        if enabled && is_own || new.only == Some(AddUserScope::SecretKey) {
+            ctx.change_iam(IdentityChange::SetSecret { credential })
+                .await?;
+        } else {
+            for change in prepare(credential, enabled, ctx)? {
+                ctx.change_iam(change).await?;
+            }
+        }
+        if requested.is_empty() {
+            Ok(())
+        } else {
+            policies::set(user, requested, ctx).await
+        }
     }
 }
 
@@ -148,74 +159,84 @@ fn check_not_service_account(name: &str, ctx: &AdminContext) -> Result<(), S3Err
     Ok(())
 }
 
-/// Reports whether users have the given secret keys.
-///
-/// Fails for any credential that the caller could not set with `add-user`. Even that caller must
-/// not learn a password by sending a dictionary, so each user may appear only twice.
-pub(crate) async fn check_secret_keys(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-    let candidates: Vec<SecretKeyCandidate> = ctx.decrypt_json_body().await?;
-    delegation::check_may_grant(ctx)?;
-    let mut names = Vec::from_iter(candidates.iter().map(|entry| &entry.access_key));
-    names.sort_unstable();
-    if names.chunk_by(PartialEq::eq).any(|same| same.len() > 2) {
-        let message = "At most two secret keys can be checked for each user.";
-        return Err(S3Error::new(ErrorCode::XMinioAdminInvalidArgument, message));
-    }
-    let mut matches = Vec::new();
-    for SecretKeyCandidate {
-        access_key,
-        secret_key,
-    } in candidates
-    {
-        let credential = Credential {
+impl Handler for routes::CheckSecretKeys {
+    /// Reports whether users have the given secret keys.
+    ///
+    /// Fails for any credential that the caller could not set with `add-user`. Even that caller
+    /// must not learn a password by sending a dictionary, so each user may appear only twice.
+    async fn handle(self, ctx: &AdminContext) -> Result<Vec<bool>, S3Error> {
+        let candidates = Self::read_body(ctx).await?;
+        delegation::check_may_grant(ctx)?;
+        let mut names = Vec::from_iter(candidates.iter().map(|entry| &entry.access_key));
+        names.sort_unstable();
+        if names.chunk_by(PartialEq::eq).any(|same| same.len() > 2) {
+            let message = "At most two secret keys can be checked for each user.";
+            return Err(S3Error::new(ErrorCode::XMinioAdminInvalidArgument, message));
+        }
+        let mut matches = Vec::new();
+        for SecretKeyCandidate {
             access_key,
             secret_key,
-        };
-        check_credential(&credential)?;
-        let name = &credential.access_key;
-        check_not_service_account(name, ctx)?;
-        if name == ctx.root_access_key() {
-            let message = format!("{name} is the root access key. Choose another name.");
-            return Err(S3Error::new(
-                ErrorCode::XMinioInvalidIAMCredentials,
-                message,
-            ));
+        } in candidates
+        {
+            let credential = Credential {
+                access_key,
+                secret_key,
+            };
+            check_credential(&credential)?;
+            let name = &credential.access_key;
+            check_not_service_account(name, ctx)?;
+            if name == ctx.root_access_key() {
+                let message = format!("{name} is the root access key. Choose another name.");
+                return Err(S3Error::new(
+                    ErrorCode::XMinioInvalidIAMCredentials,
+                    message,
+                ));
+            }
+            // In the console, changing one's own password requires the current one.
+            if ctx.is_console_session() && name == ctx.account_name() {
+                return Err(ErrorCode::AccessDenied.into());
+            }
+            let user = ctx.state.identities.users.get(name);
+            let stored = user.map(|user| SecretKey::new(&user.credential.secret_key));
+            matches.push(stored == Some(SecretKey::new(&credential.secret_key)));
         }
-        // In the console, changing one's own password requires the current one.
-        if ctx.is_console_session() && name == ctx.account_name() {
-            return Err(ErrorCode::AccessDenied.into());
-        }
-        let user = ctx.state.identities.users.get(name);
-        let stored = user.map(|user| SecretKey::new(&user.credential.secret_key));
-        matches.push(stored == Some(SecretKey::new(&credential.secret_key)));
+        Ok(matches)
     }
-    json_response(&matches)
 }
 
-pub(crate) async fn remove(name: String, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-    check_not_self_or_root(&name, ctx)?;
-    ctx.change_iam(IdentityChange::RemoveUser { name }).await?;
-    Ok(empty_response())
+impl Handler for routes::RemoveUser {
+    async fn handle(self, ctx: &AdminContext) -> Result<(), S3Error> {
+        let name = self.access_key;
+        check_not_self_or_root(&name, ctx)?;
+        ctx.change_iam(IdentityChange::RemoveUser { name }).await
+    }
 }
 
-pub(crate) async fn set_status(
-    name: String,
-    status: AccountStatus,
-    ctx: &AdminContext,
-) -> Result<AdminResponse, S3Error> {
-    check_not_self_or_root(&name, ctx)?;
-    let enabled = status == AccountStatus::Enabled;
-    let stored = ctx.state.identities.users.get(&name);
-    if enabled && stored.is_some_and(User::is_replaced) {
-        ctx.rebind_ldap_user(name).await?;
-    } else if Realm::Ldap.contains(&name) {
-        let message = "The status of an LDAP user is managed by the LDAP server.";
-        return Err(S3Error::new(ErrorCode::XMinioIAMActionNotAllowed, message));
-    } else {
-        ctx.change_iam(IdentityChange::EnableUser { name, enabled })
-            .await?;
+impl Handler for routes::SetUserStatus {
+    fn refine(&self, _: &Caller<'_>, access: &mut Access) {
+        access.select(match self.status {
+            AccountStatus::Enabled => Action::EnableUser,
+            AccountStatus::Disabled => Action::DisableUser,
+        });
     }
-    Ok(empty_response())
+
+    async fn handle(self, ctx: &AdminContext) -> Result<(), S3Error> {
+        let name = self.access_key;
+        check_not_self_or_root(&name, ctx)?;
+        let enabled = self.status == AccountStatus::Enabled;
+        let stored = ctx.state.identities.users.get(&name);
+        if enabled && stored.is_some_and(User::is_replaced) {
+            ctx.rebind_ldap_user(name).await?;
+        } else if realm_of(&name) == Realm::Ldap {
+            let message = "The status of an LDAP user is managed by the LDAP server.";
+            return Err(S3Error::new(ErrorCode::XMinioIAMActionNotAllowed, message));
+        } else {
+            ctx.change_iam(IdentityChange::EnableUser { name, enabled })
+                .await?;
+        }
+        Ok(())
+    }
 }
 
 /// Prevents callers from locking out themselves or root.
@@ -226,21 +247,28 @@ pub(crate) fn check_not_self_or_root(name: &str, ctx: &AdminContext) -> Result<(
     Ok(())
 }
 
-pub(crate) async fn list(
-    bucket: Option<&BucketName>,
-    ctx: &AdminContext,
-) -> Result<AdminResponse, S3Error> {
-    let identities = &ctx.state.identities;
-    let relevant = policies::names(bucket, ctx);
-    let users = identities.users.iter().filter(|(_, user)| {
-        bucket.is_none() || !identities.effective_policies(user).is_disjoint(&relevant)
-    });
-    let users: BTreeMap<&String, UserInfo> =
-        users.map(|(name, user)| (name, user_info(user))).collect();
-    ctx.encrypted_json_response(&users).await
+impl Handler for routes::ListUsers {
+    async fn handle(self, ctx: &AdminContext) -> Result<BTreeMap<String, UserInfo>, S3Error> {
+        let bucket = self.bucket.as_deref().map(parse_bucket).transpose()?;
+        let identities = &ctx.state.identities;
+        let relevant = policies::names(bucket.as_ref(), ctx);
+        let users = identities.users.iter().filter(|(_, user)| {
+            bucket.is_none() || !identities.effective_policies(user).is_disjoint(&relevant)
+        });
+        Ok(users
+            .map(|(name, user)| (name.clone(), user_info(user)))
+            .collect())
+    }
 }
 
-pub(crate) fn info(name: &str, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-    let user = ctx.state.identities.users.get(name);
-    json_response(&user_info(user.ok_or(ErrorCode::XMinioAdminNoSuchUser)?))
+impl Handler for routes::GetUser {
+    fn refine(&self, caller: &Caller<'_>, access: &mut Access) {
+        access.is_self_service = caller.is_user(&self.access_key);
+    }
+
+    async fn handle(self, ctx: &AdminContext) -> Result<UserInfo, S3Error> {
+        ctx.report_revision(Subject::User(&self.access_key));
+        let user = ctx.state.identities.users.get(&self.access_key);
+        Ok(user_info(user.ok_or(ErrorCode::XMinioAdminNoSuchUser)?))
+    }
 }

@@ -10,110 +10,85 @@ mod yaml;
 use std::collections::BTreeMap;
 
 use admin_types::batch::{JobList, JobMetric, JobStatus, JobSummary, RotationProgress};
-use auth::Action;
+use admin_types::routes;
 use cluster_state::{
     Command, Encryption, KeyRotateSpec, KeysChange, RewrapJob, RewrapJobState, RewrapProgress,
     State,
 };
-use http::Method;
-use iam::map_kms_error;
-pub use notify::notify_finished_jobs;
-use s3_types::{ErrorCode, Query, S3Error};
+use iam::{map_kms_error, map_propose_error};
+use s3_types::{ErrorCode, S3Error};
 
 use crate::context::AdminContext;
-use crate::response::{
-    AdminResponse, format_time, json_response, map_propose_error, no_content_response,
-    response_with_type,
-};
+use crate::handler::Handler;
+use crate::response::{AdminResponse, format_time, response_with_type};
 
 const JOB_TYPE: &str = "keyrotate";
 
-/// A batch job operation.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) enum JobOp {
-    Start,
-    Rewrap,
-    /// Lists the jobs of one type, or all jobs if the type is empty.
-    List(String),
-    Status(String),
-    Describe(String),
-    Cancel(String),
+impl Handler for routes::StartBatchJob {
+    async fn handle(self, ctx: &AdminContext) -> Result<JobSummary, S3Error> {
+        let batch = definition::parse(&ctx.body, ctx.now)?;
+        ctx.state
+            .buckets
+            .get(&batch.bucket)
+            .ok_or(ErrorCode::NoSuchBucket)?;
+        start(Some(batch), ctx).await
+    }
 }
 
-impl JobOp {
-    pub(crate) fn parse(method: &Method, path: &str, query: &Query) -> Option<Self> {
-        let value = |name| query.value(name).unwrap_or_default().to_owned();
-        Some(match (method.as_str(), path) {
-            ("POST", "start-job") => Self::Start,
-            ("POST", "kms/rewrap") => Self::Rewrap,
-            ("GET", "list-jobs") => Self::List(value("jobType")),
-            ("GET", "status-job") => Self::Status(value("jobId")),
-            ("GET", "describe-job") => Self::Describe(value("jobId")),
-            ("DELETE", "cancel-job") => Self::Cancel(value("id")),
-            _ => return None,
+impl Handler for routes::StartRewrap {
+    async fn handle(self, ctx: &AdminContext) -> Result<JobSummary, S3Error> {
+        start(None, ctx).await
+    }
+}
+
+impl Handler for routes::ListBatchJobs {
+    async fn handle(self, ctx: &AdminContext) -> Result<JobList, S3Error> {
+        let jobs = ctx
+            .state
+            .keys
+            .jobs
+            .iter()
+            .filter(|_| self.kind.is_empty() || self.kind == JOB_TYPE);
+        let jobs = jobs.map(|(id, job)| summary(*id, job)).collect();
+        Ok(JobList { jobs })
+    }
+}
+
+impl Handler for routes::GetBatchJobStatus {
+    async fn handle(self, ctx: &AdminContext) -> Result<JobStatus, S3Error> {
+        let (id, job) = find(&ctx.state, &self.id)?;
+        Ok(JobStatus {
+            last_metric: Some(metric(id, job)),
         })
     }
+}
 
-    pub(crate) fn required_actions(&self) -> &'static [Action] {
-        match self {
-            Self::Start | Self::Rewrap => &[Action::StartBatchJob],
-            Self::List(_) | Self::Status(_) => &[Action::ListBatchJobs],
-            Self::Describe(_) => &[Action::DescribeBatchJob],
-            Self::Cancel(_) => &[Action::CancelBatchJob],
-        }
+impl Handler for routes::DescribeBatchJob {
+    async fn handle(self, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+        let batch = find(&ctx.state, &self.id)?.1.batch.as_ref();
+        let all = "# Every object that is not under the newest version of its key.\n";
+        let text = batch.map_or(all.to_owned(), |batch| {
+            definition::redact(&batch.definition)
+        });
+        Ok(response_with_type("application/yaml", text.into()))
     }
+}
 
-    pub(crate) async fn handle(self, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-        match self {
-            Self::Start => {
-                let batch = definition::parse(&ctx.body, ctx.now)?;
-                ctx.state
-                    .buckets
-                    .get(&batch.bucket)
-                    .ok_or(ErrorCode::NoSuchBucket)?;
-                start(Some(batch), ctx).await
-            }
-            Self::Rewrap => start(None, ctx).await,
-            Self::List(kind) => {
-                let jobs = ctx
-                    .state
-                    .keys
-                    .jobs
-                    .iter()
-                    .filter(|_| kind.is_empty() || kind == JOB_TYPE);
-                let jobs = jobs.map(|(id, job)| summary(*id, job)).collect();
-                json_response(&JobList { jobs })
-            }
-            Self::Status(name) => {
-                let (id, job) = find(&ctx.state, &name)?;
-                json_response(&JobStatus {
-                    last_metric: Some(metric(id, job)),
-                })
-            }
-            Self::Describe(name) => {
-                let batch = find(&ctx.state, &name)?.1.batch.as_ref();
-                let all = "# Every object that is not under the newest version of its key.\n";
-                let text = batch.map_or(all.to_owned(), |batch| {
-                    definition::redact(&batch.definition)
-                });
-                Ok(response_with_type("application/yaml", text.into()))
-            }
-            Self::Cancel(name) => {
-                let cancel = KeysChange::Cancel(find(&ctx.state, &name)?.0);
-                match ctx.propose(Command::Keys(cancel)).await {
-                    // The job has already ended.
-                    Err(error) if error.code == ErrorCode::XMinioAdminNoSuchJob => {}
-                    result => result?,
-                }
-                Ok(no_content_response())
-            }
+impl Handler for routes::CancelBatchJob {
+    async fn handle(self, ctx: &AdminContext) -> Result<(), S3Error> {
+        let cancel = KeysChange::Cancel(find(&ctx.state, &self.id)?.0);
+        match ctx.propose(Command::Keys(cancel)).await {
+            // The job has already ended.
+            Err(error) if error.code == ErrorCode::XMinioAdminNoSuchJob => {}
+            result => result?,
         }
+        Ok(())
     }
 }
 
 /// Returns the progress of the named job, or of all jobs if the name is empty, for the metrics
 /// stream.
-pub fn batch_job_metrics(state: &State, job_id: &str) -> BTreeMap<String, JobMetric> {
+pub(crate) fn batch_job_metrics(state: &State, job_id: &str) -> BTreeMap<String, JobMetric> {
     let jobs = state
         .keys
         .jobs
@@ -123,7 +98,7 @@ pub fn batch_job_metrics(state: &State, job_id: &str) -> BTreeMap<String, JobMet
         .collect()
 }
 
-async fn start(batch: Option<KeyRotateSpec>, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+async fn start(batch: Option<KeyRotateSpec>, ctx: &AdminContext) -> Result<JobSummary, S3Error> {
     let master = match batch.as_ref().map(|batch| &batch.encryption) {
         Some(Encryption::SseKms(Some(master))) => master,
         _ => ctx.keyring.source().default_key(),
@@ -141,7 +116,7 @@ async fn start(batch: Option<KeyRotateSpec>, ctx: &AdminContext) -> Result<Admin
     };
     let start = Command::Keys(KeysChange::Start(Box::new(job.clone())));
     let entry = ctx.cluster_state.propose(start).await;
-    json_response(&summary(
+    Ok(summary(
         entry.map_err(|error| map_propose_error(&error))?.as_u64(),
         &job,
     ))

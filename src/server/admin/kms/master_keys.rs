@@ -5,156 +5,159 @@ use admin_types::info::KeySourceStatus;
 use admin_types::kms::{
     KmsMetrics, KmsRoute, KmsStatus, KmsVersion, MasterKeyInfo, MasterKeyStatus,
 };
+use admin_types::routes;
 use auth::{Action, Resource, wildcard_match};
 use cluster_state::{Command, KeysChange};
-use http::Method;
 use iam::map_kms_error;
 use kms::{BUILT_IN, Error, Keyring, NAME_LEN_MAX};
-use s3_types::{ErrorCode, Query, S3Error};
+use s3_types::{ErrorCode, S3Error};
 
 use crate::context::AdminContext;
-use crate::response::{AdminResponse, empty_response, json_response};
+use crate::handler::Handler;
+use crate::handler::access::{Access, Caller};
 
 /// The routes that `GET apis` lists.
 const ROUTES: &str = "GET status, GET metrics, GET apis, GET version, POST key/create, POST key/rotate, GET key/list, GET key/status";
 
-/// A KMS operation and the policy actions that allow it.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct KmsOp {
-    kind: KmsOpKind,
-    pub(crate) actions: &'static [Action],
-    /// `None`: the default key.
-    key: Option<String>,
+impl Handler for routes::GetKmsStatus {
+    async fn handle(self, ctx: &AdminContext) -> Result<KmsStatus, S3Error> {
+        Ok(status(&ctx.keyring).await)
+    }
 }
 
-#[derive(Debug, PartialEq, Eq)]
-enum KmsOpKind {
-    Status,
-    Metrics,
-    Apis,
-    Version,
-    List(String),
-    Create,
-    Rotate,
-    Probe,
+impl Handler for routes::GetKmsStatusAsAdmin {
+    async fn handle(self, ctx: &AdminContext) -> Result<KmsStatus, S3Error> {
+        Ok(status(&ctx.keyring).await)
+    }
 }
 
-impl KmsOp {
-    pub(crate) fn parse(method: &Method, path: &str, query: &Query) -> Option<Self> {
-        let value = |name| {
-            query
-                .value(name)
-                .filter(|value| !value.is_empty())
-                .map(str::to_owned)
+impl Handler for routes::GetKmsMetrics {
+    async fn handle(self, ctx: &AdminContext) -> Result<KmsMetrics, S3Error> {
+        let health = ctx.keyring.health();
+        Ok(KmsMetrics {
+            succeeded: health.succeeded,
+            rejected: health.rejected,
+            failed: health.failed,
+        })
+    }
+}
+
+impl Handler for routes::ListKmsRoutes {
+    async fn handle(self, _: &AdminContext) -> Result<Vec<KmsRoute>, S3Error> {
+        let routes = ROUTES.split(", ").filter_map(|route| route.split_once(' '));
+        let route = |(method, path)| KmsRoute {
+            method,
+            path: format!("/v1/{path}"),
         };
-        let (kind, actions): (KmsOpKind, &[Action]) = match (method.as_str(), path) {
-            ("GET", "kms/v1/status") => (KmsOpKind::Status, &[Action::Status]),
-            ("GET", "kms/v1/metrics") => (KmsOpKind::Metrics, &[Action::Metrics]),
-            ("GET", "kms/v1/apis") => (KmsOpKind::Apis, &[Action::API]),
-            ("GET", "kms/v1/version") => (KmsOpKind::Version, &[Action::Version]),
-            ("GET", "kms/v1/key/list") => (
-                KmsOpKind::List(value("pattern").unwrap_or_default()),
-                &[Action::ListKeys],
-            ),
-            ("POST", "kms/v1/key/create") => (KmsOpKind::Create, &[Action::CreateKey]),
-            ("POST", "kms/v1/key/rotate") => (KmsOpKind::Rotate, &[Action::RotateKey]),
-            ("GET", "kms/v1/key/status") => (KmsOpKind::Probe, &[Action::KeyStatus]),
-            ("POST", "kms/status") => (KmsOpKind::Status, &[Action::KMSKeyStatus]),
-            ("POST", "kms/key/create") => (KmsOpKind::Create, &[Action::KMSCreateKey]),
-            ("GET", "kms/key/status") => (KmsOpKind::Probe, &[Action::KMSKeyStatus]),
-            _ => return None,
-        };
-        let key = value("key-id");
-        Some(Self { kind, actions, key })
+        Ok(routes.map(route).collect())
+    }
+}
+
+impl Handler for routes::GetKmsVersion {
+    async fn handle(self, _: &AdminContext) -> Result<KmsVersion, S3Error> {
+        Ok(KmsVersion {
+            version: release::VERSION,
+        })
+    }
+}
+
+impl Handler for routes::CreateMasterKey {
+    fn refine(&self, caller: &Caller<'_>, access: &mut Access) {
+        access.resource = key_resource(self.key.as_deref(), caller);
     }
 
-    /// Returns the resource that policies are evaluated against.
-    pub(crate) fn resource(&self, keyring: &Keyring) -> Resource {
-        match self.kind {
-            KmsOpKind::Create | KmsOpKind::Rotate | KmsOpKind::Probe => {
-                Resource::Key(self.key(keyring).to_owned())
-            }
-            _ => Resource::Service,
-        }
+    async fn handle(self, ctx: &AdminContext) -> Result<(), S3Error> {
+        create(self.key.as_deref(), ctx).await
+    }
+}
+
+impl Handler for routes::CreateMasterKeyAsAdmin {
+    fn refine(&self, caller: &Caller<'_>, access: &mut Access) {
+        access.resource = key_resource(self.key.as_deref(), caller);
     }
 
-    fn key<'a>(&'a self, keyring: &'a Keyring) -> &'a str {
-        self.key
-            .as_deref()
-            .unwrap_or(keyring.source().default_key())
+    async fn handle(self, ctx: &AdminContext) -> Result<(), S3Error> {
+        create(self.key.as_deref(), ctx).await
+    }
+}
+
+impl Handler for routes::ProbeMasterKey {
+    fn refine(&self, caller: &Caller<'_>, access: &mut Access) {
+        access.resource = key_resource(self.key.as_deref(), caller);
     }
 
-    pub(crate) async fn handle(self, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-        let keyring = &*ctx.keyring;
-        let source = keyring.source();
-        let key = self.key(keyring);
-        match &self.kind {
-            KmsOpKind::Status => json_response(&status(keyring).await),
-            KmsOpKind::Metrics => {
-                let health = keyring.health();
-                json_response(&KmsMetrics {
-                    succeeded: health.succeeded,
-                    rejected: health.rejected,
-                    failed: health.failed,
-                })
-            }
-            KmsOpKind::Apis => {
-                let routes = ROUTES.split(", ").filter_map(|route| route.split_once(' '));
-                let route = |(method, path)| KmsRoute {
-                    method,
-                    path: format!("/v1/{path}"),
-                };
-                json_response(&routes.map(route).collect::<Vec<_>>())
-            }
-            KmsOpKind::Version => json_response(&KmsVersion {
-                version: release::VERSION,
-            }),
-            KmsOpKind::List(pattern) => list(pattern, ctx).await,
-            KmsOpKind::Create => {
-                let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
-                if self.key.is_some() && (key.len() > NAME_LEN_MAX || !key.chars().all(is_plain)) {
-                    let reason = "A key name must consist of at most 255 letters, digits, dots, dashes \
-                         and underscores.";
-                    return Err(S3Error::new(ErrorCode::XMinioAdminInvalidArgument, reason));
-                }
-                if ctx.is_primary_site() && source.kind() != BUILT_IN {
-                    return provide_for_primary(key, ctx).await;
-                }
-                source.create(key).await.map_err(map_kms_error)?;
-                // Nodes may still cache a destroyed key of the same name.
-                start_key_generation(ctx, key).await?;
-                Ok(empty_response())
-            }
-            KmsOpKind::Rotate => {
-                // The permit covers the name as given, so authorize the canonical name too.
-                let canonical = source.canonical_name(key).await.map_err(map_kms_error)?;
-                ctx.requester
-                    .authorize(&ctx.state, Action::RotateKey, Resource::Key(canonical))?;
-                source.rotate(key).await.map_err(map_kms_error)?;
-                start_key_generation(ctx, key).await?;
-                Ok(empty_response())
-            }
-            KmsOpKind::Probe => {
-                let mut report = MasterKeyStatus {
-                    key_id: Some(key.to_owned()),
-                    ..MasterKeyStatus::default()
-                };
-                match keyring.probe(key).await {
-                    Ok(()) => {}
-                    Err(error @ Error::WrongKey(_)) => {
-                        report.decryption_error = Some(error.to_string())
-                    }
-                    Err(error) => report.encryption_error = Some(error.to_string()),
-                }
-                json_response(&report)
-            }
-        }
+    async fn handle(self, ctx: &AdminContext) -> Result<MasterKeyStatus, S3Error> {
+        Ok(probe(self.key.as_deref(), &ctx.keyring).await)
     }
+}
+
+impl Handler for routes::ProbeMasterKeyAsAdmin {
+    fn refine(&self, caller: &Caller<'_>, access: &mut Access) {
+        access.resource = key_resource(self.key.as_deref(), caller);
+    }
+
+    async fn handle(self, ctx: &AdminContext) -> Result<MasterKeyStatus, S3Error> {
+        Ok(probe(self.key.as_deref(), &ctx.keyring).await)
+    }
+}
+
+impl Handler for routes::RotateMasterKey {
+    fn refine(&self, caller: &Caller<'_>, access: &mut Access) {
+        access.resource = key_resource(self.key.as_deref(), caller);
+    }
+
+    async fn handle(self, ctx: &AdminContext) -> Result<(), S3Error> {
+        let source = ctx.keyring.source();
+        let key = self.key.as_deref().unwrap_or(source.default_key());
+        // The permit covers the name as given, so authorize the canonical name too.
+        let canonical = source.canonical_name(key).await.map_err(map_kms_error)?;
+        ctx.requester
+            .authorize(&ctx.state, Action::RotateKey, Resource::Key(canonical))?;
+        source.rotate(key).await.map_err(map_kms_error)?;
+        start_key_generation(ctx, key).await
+    }
+}
+
+fn key_resource(name: Option<&str>, caller: &Caller<'_>) -> Resource {
+    Resource::Key(name.unwrap_or(caller.default_master_key).to_owned())
+}
+
+/// Creates the named key, or the default one.
+async fn create(name: Option<&str>, ctx: &AdminContext) -> Result<(), S3Error> {
+    let source = ctx.keyring.source();
+    let key = name.unwrap_or(source.default_key());
+    let is_plain = |c: char| c.is_ascii_alphanumeric() || "-_.".contains(c);
+    if name.is_some() && (key.len() > NAME_LEN_MAX || !key.chars().all(is_plain)) {
+        let reason = "A key name must consist of at most 255 letters, digits, dots, dashes \
+             and underscores.";
+        return Err(S3Error::new(ErrorCode::XMinioAdminInvalidArgument, reason));
+    }
+    if ctx.is_primary_site() && source.kind() != BUILT_IN {
+        return provide_for_primary(key, ctx).await;
+    }
+    source.create(key).await.map_err(map_kms_error)?;
+    // Nodes may still cache a destroyed key of the same name.
+    start_key_generation(ctx, key).await
+}
+
+/// Tests the named key, or the default one.
+async fn probe(name: Option<&str>, keyring: &Keyring) -> MasterKeyStatus {
+    let key = name.unwrap_or(keyring.source().default_key());
+    let mut report = MasterKeyStatus {
+        key_id: Some(key.to_owned()),
+        ..MasterKeyStatus::default()
+    };
+    match keyring.probe(key).await {
+        Ok(()) => {}
+        Err(error @ Error::WrongKey(_)) => report.decryption_error = Some(error.to_string()),
+        Err(error) => report.encryption_error = Some(error.to_string()),
+    }
+    report
 }
 
 /// Creates a key on a standby's key server, unless the standby has or once had it. A new key with
 /// the name of a deleted one can prevent its restore.
-async fn provide_for_primary(key: &str, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+async fn provide_for_primary(key: &str, ctx: &AdminContext) -> Result<(), S3Error> {
     let source = ctx.keyring.source();
     let is_recorded = ctx.state.keys.rotated.contains_key(key);
     let is_default = key == source.default_key();
@@ -171,11 +174,11 @@ async fn provide_for_primary(key: &str, ctx: &AdminContext) -> Result<AdminRespo
         ctx.propose(Command::Keys(KeysChange::Rotated(key.to_owned())))
             .await?;
     }
-    Ok(empty_response())
+    Ok(())
 }
 
 /// Returns the last known KMS status for server info, without contacting the key server.
-pub fn cached_kms_status(keyring: &Keyring) -> KeySourceStatus {
+pub(crate) fn cached_kms_status(keyring: &Keyring) -> KeySourceStatus {
     let source = keyring.source();
     let last_error = keyring.health().last_error;
     let advice = "Keys are protected by the cluster secret, which each node keeps in its state \
@@ -211,22 +214,20 @@ fn state_label(last_error: Option<&Error>) -> &'static str {
     }
 }
 
-/// Lists the keys that start with `pattern` and that the caller may list.
-async fn list(pattern: &str, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-    let pattern = format!("{pattern}*");
-    let is_visible = |name: &String| {
-        let permit =
-            ctx.requester
-                .authorize(&ctx.state, Action::ListKeys, Resource::Key(name.clone()));
-        permit.is_ok() && wildcard_match(&pattern, name)
-    };
-    let names = ctx.keyring.source().list().await.map_err(map_kms_error)?;
-    let visible = names.into_iter().filter(is_visible);
-    json_response(
-        &visible
-            .map(|name| MasterKeyInfo { name })
-            .collect::<Vec<_>>(),
-    )
+impl Handler for routes::ListMasterKeys {
+    /// Lists the keys that start with `pattern` and that the caller may list.
+    async fn handle(self, ctx: &AdminContext) -> Result<Vec<MasterKeyInfo>, S3Error> {
+        let pattern = format!("{}*", self.pattern);
+        let is_visible = |name: &String| {
+            let permit =
+                ctx.requester
+                    .authorize(&ctx.state, Action::ListKeys, Resource::Key(name.clone()));
+            permit.is_ok() && wildcard_match(&pattern, name)
+        };
+        let names = ctx.keyring.source().list().await.map_err(map_kms_error)?;
+        let visible = names.into_iter().filter(is_visible);
+        Ok(visible.map(|name| MasterKeyInfo { name }).collect())
+    }
 }
 
 /// Makes all nodes encrypt new objects under the newest version of a key.

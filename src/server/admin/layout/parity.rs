@@ -1,8 +1,8 @@
 //! `admin parity`: gives stored versions the configured parity (`docs/internals/layout.md`).
 
-use admin_api::response::{AdminResponse, json_response};
-use admin_api::{AdminContext, invalid_argument};
 use admin_types::parity::{ParityPlan, ParityStatus};
+use admin_types::routes;
+use admin_types::routes::parameters::invalid_argument;
 use cluster_state::{Command, JobsChange, ParityChange, State};
 use layout::{Facts, Layout, LayoutError};
 use maintenance::parity_status;
@@ -11,56 +11,56 @@ use s3_types::{ErrorCode, S3Error};
 use server_node::layout_facts::{measure, observe};
 use server_node::local_node::LocalNode;
 
-pub(super) fn status(node: &LocalNode) -> Result<AdminResponse, S3Error> {
-    json_response(&describe(node))
+use crate::context::AdminContext;
+use crate::handler::Handler;
+
+impl Handler for routes::GetParityStatus {
+    async fn handle(self, ctx: &AdminContext) -> Result<ParityStatus, S3Error> {
+        Ok(describe(&ctx.admin.node))
+    }
 }
 
-pub(super) async fn preview(
-    node: &LocalNode,
-    ctx: &AdminContext,
-) -> Result<AdminResponse, S3Error> {
-    json_response(&compute_plan(node, &ctx.state).await?)
-}
-
-pub(super) async fn apply(
-    force: bool,
-    node: &LocalNode,
-    ctx: &AdminContext,
-) -> Result<AdminResponse, S3Error> {
-    let plan = compute_plan(node, &ctx.state).await?;
-    let ParityPlan {
-        parity,
-        extra_bytes,
-        ..
-    } = plan;
-    if !plan.fits {
-        return Err(invalid_argument(format!(
-            "there is no space for {extra_bytes} more bytes of parity; add drives, or \
-             configure a lower parity"
-        )));
+impl Handler for routes::ApplyParity {
+    async fn handle(self, ctx: &AdminContext) -> Result<ParityPlan, S3Error> {
+        let force = self.force;
+        let plan = compute_plan(&ctx.admin.node, &ctx.state).await?;
+        if self.dry_run {
+            return Ok(plan);
+        }
+        let ParityPlan {
+            parity,
+            extra_bytes,
+            ..
+        } = plan;
+        if !plan.fits {
+            return Err(invalid_argument(format!(
+                "there is no space for {extra_bytes} more bytes of parity; add drives, or \
+                 configure a lower parity"
+            )));
+        }
+        if !force && plan.lowers_parity {
+            return Err(invalid_argument(
+                "this can lower the parity of stored objects; review the settings with `sarsen admin \
+                 parity status`, and confirm them with --force",
+            ));
+        }
+        ctx.propose(Command::Jobs(JobsChange::Parity(
+            ctx.state.layout.namespace,
+            ParityChange::Apply(parity),
+        )))
+        .await?;
+        tracing::info!(
+            standard = parity.standard,
+            reduced = parity.reduced,
+            force,
+            "started to change the parity of stored objects"
+        );
+        Ok(plan)
     }
-    if !force && plan.lowers_parity {
-        return Err(invalid_argument(
-            "this can lower the parity of stored objects; review the settings with `sarsen admin \
-             parity status`, and confirm them with --force",
-        ));
-    }
-    ctx.propose(Command::Jobs(JobsChange::Parity(
-        ctx.state.layout.namespace,
-        ParityChange::Apply(parity),
-    )))
-    .await?;
-    tracing::info!(
-        standard = parity.standard,
-        reduced = parity.reduced,
-        force,
-        "started to change the parity of stored objects"
-    );
-    json_response(&plan)
 }
 
 /// Describes the first storage class to which `configured` gives less parity than it has now.
-pub(super) fn describe_loss(node: &LocalNode, configured: ConfiguredParity) -> Option<String> {
+pub(crate) fn describe_loss(node: &LocalNode, configured: ConfiguredParity) -> Option<String> {
     let view = node.layout_view();
     let (old, new) = (
         view.classes,

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use layout::Layout;
 use server_node::local_node::LayoutReport;
 
-use crate::layout_admin::Drives;
+use super::plans::Drives;
 
 /// Returns the state and remedy of each offline drive without which the previous rows cannot be
 /// written. Draining such a drive does not help.

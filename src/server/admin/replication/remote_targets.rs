@@ -4,23 +4,23 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use admin_types::replication::{BucketTarget, TargetCredentials};
+use admin_types::routes;
+use admin_types::routes::parameters::{invalid_argument, parse_bucket};
 use auth::{Action, Resource};
 use cluster_state::{
     Bucket, BucketSetting, Command, Credential, RemoteTarget, Replication, ReplicationChange,
-    TargetConfig,
+    Shared, Subject, TargetConfig,
 };
-use http::Method;
 use http::uri::Authority;
 use replication::BacklogFilter;
-use s3_types::{ErrorCode, Query, S3Error};
-use types::{BucketName, DeploymentId};
+use s3_types::{ErrorCode, S3Error};
+use types::DeploymentId;
 
 use crate::context::AdminContext;
-use crate::request::{invalid_argument, parse_bucket};
+use crate::handler::Handler;
+use crate::handler::access::{Access, Caller};
 use crate::response::streaming::stream_lines;
-use crate::response::{
-    AdminResponse, empty_response, json_response, raw_json_response, to_json, with_warning,
-};
+use crate::response::{AdminResponse, raw_json_response, to_json};
 use crate::unsupported::{self, feature_error};
 
 /// Maximum length of each text setting of a target, in bytes.
@@ -32,126 +32,83 @@ const CHECK_MARGIN_MS: u64 = 60_000;
 const HEALTH_CHECK_DEFAULT_SECS: u64 = 60;
 const HEALTH_CHECK_MAX_SECS: u64 = 24 * 3600;
 
-/// A request about the replication of one bucket.
-#[derive(Debug, PartialEq, Eq)]
-pub(crate) struct ReplicationOp {
-    pub(crate) bucket: BucketName,
-    kind: Kind,
-}
-
-#[derive(Debug, PartialEq, Eq)]
-enum Kind {
-    ListTargets,
-    AddTarget,
-    /// Changes the settings with these names.
-    UpdateTarget(BTreeSet<String>),
-    RemoveTarget(String),
-    /// Lists the versions that are not replicated.
-    Diff(BacklogFilter),
-    /// Lists the recent failures of one node, or those of all nodes and the dead letters.
-    RecentFailures(Option<String>),
-}
-
-impl ReplicationOp {
-    pub(crate) fn parse(
-        method: &Method,
-        path: &str,
-        query: &Query,
-    ) -> Result<Option<Self>, S3Error> {
-        let text = |name| query.value(name).unwrap_or_default().to_owned();
-        let is_set = |name| query.value(name) == Some("true");
-        let kind = match (method.as_str(), path) {
-            ("GET", "list-remote-targets") => Kind::ListTargets,
-            ("PUT", "set-remote-target") if is_set("update") => {
-                let names = query.pairs().filter(|(_, value)| *value == "true");
-                Kind::UpdateTarget(names.map(|(name, _)| name.to_owned()).collect())
-            }
-            ("PUT", "set-remote-target") => Kind::AddTarget,
-            ("DELETE", "remove-remote-target") => Kind::RemoveTarget(text("arn")),
-            ("POST", "replication/diff") => Kind::Diff(BacklogFilter {
-                prefix: text("prefix"),
-                arn: text("arn"),
-                with_completed: is_set("verbose"),
-                with_skipped: is_set("skipped"),
-            }),
-            ("GET", "replication/mrf") => Kind::RecentFailures(
-                Some(text("node")).filter(|node| !matches!(&**node, "" | "all")),
-            ),
-            _ => return Ok(None),
-        };
-        let bucket = parse_bucket(&text("bucket"))?;
-        Ok(Some(Self { bucket, kind }))
+impl Handler for routes::RemoveRemoteTarget {
+    fn refine(&self, _: &Caller<'_>, access: &mut Access) {
+        access.set_bucket(&self.bucket);
     }
 
-    pub(crate) fn required_actions(&self) -> &'static [Action] {
-        match self.kind {
-            Kind::ListTargets => &[Action::GetBucketTarget],
-            Kind::Diff(..) | Kind::RecentFailures(_) => &[Action::ReplicationDiff],
-            _ => &[Action::SetBucketTarget],
-        }
-    }
-
-    pub(crate) fn lists_targets(&self) -> bool {
-        self.kind == Kind::ListTargets
-    }
-
-    pub(crate) fn is_read_only_post(&self) -> bool {
-        matches!(self.kind, Kind::Diff(..))
-    }
-
-    pub(crate) async fn handle(self, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+    async fn handle(self, ctx: &AdminContext) -> Result<(), S3Error> {
         let name = self.bucket.as_str();
-        let bucket = ctx.state.buckets.get(name).ok_or(ErrorCode::NoSuchBucket)?;
-        let replication = bucket.replication.clone().unwrap_or_default();
-        let replicator = &ctx.replicator;
-        match self.kind {
-            Kind::ListTargets => list(name, &replication, ctx),
-            Kind::AddTarget => set(name, bucket, &replication, None, ctx).await,
-            Kind::UpdateTarget(names) => set(name, bucket, &replication, Some(&names), ctx).await,
-            Kind::RemoveTarget(arn) => {
-                let target = find(&replication, &arn)?;
-                if replication
-                    .rules
-                    .iter()
-                    .any(|active| active.rule.target == arn)
-                {
-                    return Err(ErrorCode::XMinioAdminRemoteRemoveDisallowed.into());
-                }
-                propose(
-                    name,
-                    bucket,
-                    ReplicationChange::RemoveTarget(target.id),
-                    ctx,
-                )
-                .await?;
-                let mut response = empty_response();
-                *response.status_mut() = http::StatusCode::NO_CONTENT;
-                Ok(response)
-            }
-            Kind::Diff(filter) => {
-                if !filter.arn.is_empty() {
-                    find(&replication, &filter.arn)?;
-                }
-                let lines = || replicator.list_backlog(bucket.clone(), filter);
-                stream_lines(&ctx.connection, lines)
-            }
-            Kind::RecentFailures(node) => {
-                let mut lines = Vec::new();
-                let failures = replicator
-                    .list_failures(name, bucket, node.as_deref())
-                    .await;
-                let failures = failures.map_err(|error| {
-                    let message = format!("Failed to list the failed changes: {error}. Try again.");
-                    S3Error::new(ErrorCode::ServiceUnavailable, message)
-                })?;
-                for failure in &failures {
-                    lines.extend(to_json(failure)?);
-                    lines.push(b'\n');
-                }
-                Ok(raw_json_response(lines))
-            }
+        let (bucket, replication) = find_bucket(name, ctx)?;
+        let target = find(&replication, &self.arn)?;
+        let mut rules = replication.rules.iter();
+        if rules.any(|active| active.rule.target == self.arn) {
+            return Err(ErrorCode::XMinioAdminRemoteRemoveDisallowed.into());
         }
+        propose(
+            name,
+            bucket,
+            ReplicationChange::RemoveTarget(target.id),
+            ctx,
+        )
+        .await
     }
+}
+
+impl Handler for routes::ListUnreplicated {
+    fn refine(&self, _: &Caller<'_>, access: &mut Access) {
+        access.set_bucket(&self.bucket);
+    }
+
+    async fn handle(self, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+        let (bucket, replication) = find_bucket(&self.bucket, ctx)?;
+        if !self.arn.is_empty() {
+            find(&replication, &self.arn)?;
+        }
+        let filter = BacklogFilter {
+            prefix: self.prefix,
+            arn: self.arn,
+            with_completed: self.verbose,
+            with_skipped: self.skipped,
+        };
+        let lines = || ctx.replicator.list_backlog(bucket.clone(), filter);
+        stream_lines(&ctx.connection, lines)
+    }
+}
+
+impl Handler for routes::ListReplicationFailures {
+    fn refine(&self, _: &Caller<'_>, access: &mut Access) {
+        access.set_bucket(&self.bucket);
+    }
+
+    /// Lists the recent failures of one node, or those of all nodes and the dead letters.
+    async fn handle(self, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+        let name = self.bucket.as_str();
+        let (bucket, _) = find_bucket(name, ctx)?;
+        let node = self.node.filter(|node| node != "all");
+        let mut lines = Vec::new();
+        let failures = ctx
+            .replicator
+            .list_failures(name, bucket, node.as_deref())
+            .await;
+        let failures = failures.map_err(|error| {
+            let message = format!("Failed to list the failed changes: {error}. Try again.");
+            S3Error::new(ErrorCode::ServiceUnavailable, message)
+        })?;
+        for failure in &failures {
+            lines.extend(to_json(failure)?);
+            lines.push(b'\n');
+        }
+        Ok(raw_json_response(lines))
+    }
+}
+
+fn find_bucket<'a>(
+    name: &str,
+    ctx: &'a AdminContext,
+) -> Result<(&'a Bucket, Shared<Replication>), S3Error> {
+    let bucket = ctx.state.buckets.get(name).ok_or(ErrorCode::NoSuchBucket)?;
+    Ok((bucket, bucket.replication.clone().unwrap_or_default()))
 }
 
 fn find<'a>(replication: &'a Replication, arn: &str) -> Result<&'a RemoteTarget, S3Error> {
@@ -172,123 +129,132 @@ async fn propose(
     ctx.propose(command.for_bucket(name, bucket.id())).await
 }
 
-fn list(
-    name: &str,
-    replication: &Replication,
-    ctx: &AdminContext,
-) -> Result<AdminResponse, S3Error> {
-    let reports = ctx.replicator.report(Some(name)).targets;
-    let describe = |RemoteTarget {
-                        arn,
-                        config,
-                        missed,
-                        ..
-                    }: &RemoteTarget| {
-        let report = reports.iter().find(|report| report.arn == *arn);
-        let path = config
-            .virtual_hosted
-            .map(|is_virtual| if is_virtual { "off" } else { "on" });
-        BucketTarget {
-            source_bucket: name.to_owned(),
-            endpoint: config.endpoint.clone(),
-            credentials: TargetCredentials {
-                access_key: config.credential.access_key.clone(),
-                ..TargetCredentials::default()
-            },
-            target_bucket: config.bucket.clone(),
-            secure: config.secure,
-            path: path.unwrap_or("auto").to_owned(),
-            api: "s3v4".to_owned(),
-            arn: arn.clone(),
-            kind: "replication".to_owned(),
-            region: config.region.clone().unwrap_or_default(),
-            bandwidth_limit: config.bandwidth.unwrap_or(0),
-            replication_sync: false,
-            health_check_duration: config.health_check_secs * 1_000_000_000,
-            disable_proxy: !config.requests_proxy,
-            total_downtime: report.map_or(0, |report| report.downtime),
-            is_online: report.is_none_or(|report| report.is_online),
-            latency: report.map(|report| report.latency).unwrap_or_default(),
-            plain_s3: config.is_plain_s3,
-            failed_versions: missed.versions,
-            missed_deletions: missed.deletions,
-            kms_key: config.kms_key.clone().unwrap_or_default(),
-        }
-    };
-    json_response(&replication.targets.iter().map(describe).collect::<Vec<_>>())
+impl Handler for routes::ListRemoteTargets {
+    fn refine(&self, _: &Caller<'_>, access: &mut Access) {
+        access.set_bucket(&self.bucket);
+    }
+
+    async fn handle(self, ctx: &AdminContext) -> Result<Vec<BucketTarget>, S3Error> {
+        let name = self.bucket.as_str();
+        let (_, replication) = find_bucket(name, ctx)?;
+        ctx.report_revision(Subject::Bucket(name));
+        let reports = ctx.replicator.report(Some(name)).targets;
+        let describe = |RemoteTarget {
+                            arn,
+                            config,
+                            missed,
+                            ..
+                        }: &RemoteTarget| {
+            let report = reports.iter().find(|report| report.arn == *arn);
+            let path = config
+                .virtual_hosted
+                .map(|is_virtual| if is_virtual { "off" } else { "on" });
+            BucketTarget {
+                source_bucket: name.to_owned(),
+                endpoint: config.endpoint.clone(),
+                credentials: TargetCredentials {
+                    access_key: config.credential.access_key.clone(),
+                    ..TargetCredentials::default()
+                },
+                target_bucket: config.bucket.clone(),
+                secure: config.secure,
+                path: path.unwrap_or("auto").to_owned(),
+                api: "s3v4".to_owned(),
+                arn: arn.clone(),
+                kind: "replication".to_owned(),
+                region: config.region.clone().unwrap_or_default(),
+                bandwidth_limit: config.bandwidth.unwrap_or(0),
+                replication_sync: false,
+                health_check_duration: config.health_check_secs * 1_000_000_000,
+                disable_proxy: !config.requests_proxy,
+                total_downtime: report.map_or(0, |report| report.downtime),
+                is_online: report.is_none_or(|report| report.is_online),
+                latency: report.map(|report| report.latency).unwrap_or_default(),
+                plain_s3: config.is_plain_s3,
+                failed_versions: missed.versions,
+                missed_deletions: missed.deletions,
+                kms_key: config.kms_key.clone().unwrap_or_default(),
+            }
+        };
+        Ok(replication.targets.iter().map(describe).collect())
+    }
 }
 
-/// Adds a target, or changes the `updated` settings of one. Returns its ARN.
-async fn set(
-    name: &str,
-    bucket: &Bucket,
-    replication: &Replication,
-    updated: Option<&BTreeSet<String>>,
-    ctx: &AdminContext,
-) -> Result<AdminResponse, S3Error> {
-    let request: BucketTarget = ctx.decrypt_json_body().await?;
-    // Clients ask for proxying unless told otherwise, so only an explicit request gets a warning.
-    let enables_proxy =
-        updated.is_some_and(|fields| fields.contains("proxy")) && !request.disable_proxy;
-    if request.replication_sync {
-        return Err(feature_error(unsupported::TARGET_OPTION_MESSAGE));
+impl Handler for routes::SetRemoteTarget {
+    fn refine(&self, _: &Caller<'_>, access: &mut Access) {
+        access.set_bucket(&self.bucket);
     }
-    let mut config = parse_server(&request)?;
-    config.bucket = parse_bucket(&request.target_bucket)?.as_str().to_owned();
-    config.kms_key = parse_kms_key(&request.kms_key)?;
-    let is_same_bucket = |target: &&RemoteTarget| {
-        (&target.config.endpoint, &target.config.bucket) == (&config.endpoint, &config.bucket)
-    };
-    let old = match updated {
-        Some(_) => Some(find(replication, &request.arn)?),
-        None => replication.targets.iter().find(is_same_bucket),
-    };
-    match (old, updated) {
-        (Some(old), Some(names)) => config = update_config(&old.config, config, names)?,
-        // Adding a second rule for a target repeats its URL, but not its limit or key.
-        (Some(old), None) => {
-            config.bandwidth = config.bandwidth.or(old.config.bandwidth);
-            config.kms_key = config.kms_key.or_else(|| old.config.kms_key.clone());
+
+    async fn handle(self, ctx: &AdminContext) -> Result<String, S3Error> {
+        let name = self.bucket.as_str();
+        let (bucket, replication) = find_bucket(name, ctx)?;
+        let updated = self.update.then_some(&self.fields);
+        let request = Self::read_body(ctx).await?;
+        // Clients ask for proxying unless told otherwise, so only an explicit request gets a
+        // warning.
+        let enables_proxy =
+            updated.is_some_and(|fields| fields.contains("proxy")) && !request.disable_proxy;
+        if request.replication_sync {
+            return Err(feature_error(unsupported::TARGET_OPTION_MESSAGE));
         }
-        (None, _) => {}
+        let mut config = parse_server(&request)?;
+        config.bucket = parse_bucket(&request.target_bucket)?.as_str().to_owned();
+        config.kms_key = parse_kms_key(&request.kms_key)?;
+        let is_same_bucket = |target: &&RemoteTarget| {
+            (&target.config.endpoint, &target.config.bucket) == (&config.endpoint, &config.bucket)
+        };
+        let old = match updated {
+            Some(_) => Some(find(&replication, &request.arn)?),
+            None => replication.targets.iter().find(is_same_bucket),
+        };
+        match (old, updated) {
+            (Some(old), Some(names)) => config = update_config(&old.config, config, names)?,
+            // Adding a second rule for a target repeats its URL, but not its limit or key.
+            (Some(old), None) => {
+                config.bandwidth = config.bandwidth.or(old.config.bandwidth);
+                config.kms_key = config.kms_key.or_else(|| old.config.kms_key.clone());
+            }
+            (None, _) => {}
+        }
+        let is_moved = old.is_some_and(|old| old.config.endpoint != config.endpoint);
+        if is_moved {
+            // The existing rules will export objects to the new server.
+            let resource = Resource::Bucket(parse_bucket(name)?);
+            ctx.requester
+                .authorize(&ctx.state, Action::PutReplicationConfiguration, resource)?;
+        }
+        // The limit and the interval can be changed while the target is offline.
+        let needs_check = |names: &BTreeSet<String>| {
+            let checked = ["creds", "path", "kmskey"];
+            checked.into_iter().any(|name| names.contains(name))
+        };
+        let mut identity = String::new();
+        if updated.is_none_or(needs_check) {
+            let checked = ctx.replicator.check_target(bucket, &config).await?;
+            config.is_plain_s3 = checked.is_plain_s3;
+            identity = checked.identity;
+        }
+        if old.is_some_and(|old| old.config.is_plain_s3 != config.is_plain_s3) {
+            return Err(invalid_argument(OTHER_SERVER_MESSAGE));
+        }
+        let (id, arn) = match old {
+            Some(old) => (old.id, old.arn.clone()),
+            None => new_identity(&config)?,
+        };
+        let response = arn.clone();
+        let config = Box::new(config);
+        propose(
+            name,
+            bucket,
+            ReplicationChange::SetTarget { id, arn, config },
+            ctx,
+        )
+        .await?;
+        record_server(name, bucket, id, identity, is_moved, ctx).await?;
+        let warning = "Reads of missing objects are never proxied to the remote target.";
+        ctx.warn(enables_proxy.then_some(warning));
+        Ok(response)
     }
-    let is_moved = old.is_some_and(|old| old.config.endpoint != config.endpoint);
-    if is_moved {
-        // The existing rules will export objects to the new server.
-        let resource = Resource::Bucket(parse_bucket(name)?);
-        ctx.requester
-            .authorize(&ctx.state, Action::PutReplicationConfiguration, resource)?;
-    }
-    // The limit and the interval can be changed while the target is offline.
-    let needs_check = |names: &BTreeSet<String>| {
-        let checked = ["creds", "path", "kmskey"];
-        checked.into_iter().any(|name| names.contains(name))
-    };
-    let mut identity = String::new();
-    if updated.is_none_or(needs_check) {
-        let checked = ctx.replicator.check_target(bucket, &config).await?;
-        config.is_plain_s3 = checked.is_plain_s3;
-        identity = checked.identity;
-    }
-    if old.is_some_and(|old| old.config.is_plain_s3 != config.is_plain_s3) {
-        return Err(invalid_argument(OTHER_SERVER_MESSAGE));
-    }
-    let (id, arn) = match old {
-        Some(old) => (old.id, old.arn.clone()),
-        None => new_identity(&config)?,
-    };
-    let response = json_response(&arn);
-    let config = Box::new(config);
-    propose(
-        name,
-        bucket,
-        ReplicationChange::SetTarget { id, arn, config },
-        ctx,
-    )
-    .await?;
-    record_server(name, bucket, id, identity, is_moved, ctx).await?;
-    let warning = "Reads of missing objects are never proxied to the remote target.";
-    Ok(with_warning(response?, enables_proxy.then_some(warning)))
 }
 
 /// Records which server a target is, and starts a resync if it has a new address.

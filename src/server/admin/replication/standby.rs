@@ -1,101 +1,73 @@
 //! Forms and ends a pair of a primary and a standby site.
+//!
+//! Only root can form one: a standby receives root's access keys, and a primary gets root's rights.
 
 use std::collections::BTreeSet;
 
 use admin_types::buckets::MIGRATION_BUCKET;
 use admin_types::replication::TargetCredentials;
+use admin_types::routes;
+use admin_types::routes::parameters::{invalid_argument, parse_bucket};
 use admin_types::standby::{
-    AddStandbyRequest, FollowRequest, ProgressReceipt, SiteProgress, SiteRole,
+    AddStandbyRequest, FollowRequest, ProgressReceipt, SiteProgress, SiteRole, SiteStatus,
 };
-use auth::{Action, RequestView, SignatureClaim};
+use auth::{RequestView, SignatureClaim};
 use cluster_state::{
     ClusterState, Command, Credential, PrimarySite, SiteChange, StandbySite, State,
 };
-use http::{HeaderValue, Method};
-use s3_types::{ErrorCode, Query, S3Error};
+use http::HeaderValue;
+use s3_types::{ErrorCode, S3Error};
 
-use crate::buckets::remote_targets::parse_server;
+use super::remote_targets::parse_server;
 use crate::context::AdminContext;
-use crate::request::{invalid_argument, parse_bucket};
-use crate::response::{AdminResponse, json_response};
+use crate::handler::Handler;
 
 const REPLACED_MESSAGE: &str = "This site was replaced when its standby was promoted. Make it the \
     standby of that site. To let both sites accept writes instead, run `standby promote --force`.";
 
-/// A request below `standby/`.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum StandbyOp {
-    Status,
-    Add,
-    Remove,
-    Retry,
-    Discard,
-    Follow,
-    Progress,
-    /// Replaces the primary. A site that was replaced itself needs `force`.
-    Promote {
-        force: bool,
-    },
-    /// Ends the role of a standby without replacing the primary.
-    UndoFollow,
+impl Handler for routes::GetStandbyStatus {
+    async fn handle(self, ctx: &AdminContext) -> Result<SiteStatus, S3Error> {
+        Ok(ctx.replicator.site_status().await)
+    }
 }
 
-impl StandbyOp {
-    pub(crate) fn parse(method: &Method, path: &str, query: &Query) -> Option<Self> {
-        let is_set = |name| query.value(name) == Some("true");
-        Some(match (method.as_str(), path) {
-            ("GET", "standby/status") => Self::Status,
-            ("PUT", "standby/add") => Self::Add,
-            ("PUT", "standby/remove") => Self::Remove,
-            ("PUT", "standby/retry") => Self::Retry,
-            ("PUT", "standby/discard") => Self::Discard,
-            ("PUT", "standby/follow") => Self::Follow,
-            ("PUT", "standby/progress") => Self::Progress,
-            ("PUT", "standby/promote") if is_set("undo") => Self::UndoFollow,
-            ("PUT", "standby/promote") => Self::Promote {
-                force: is_set("force"),
-            },
-            _ => return None,
-        })
+impl Handler for routes::AddStandby {
+    async fn handle(self, ctx: &AdminContext) -> Result<SiteStatus, S3Error> {
+        propose(add_standby(Self::read_body(ctx).await?, ctx).await?, ctx).await
     }
+}
 
-    pub(crate) fn required_actions(self) -> &'static [Action] {
-        match self {
-            Self::Status => &[Action::ServerInfo],
-            _ => &[Action::ConfigUpdate],
-        }
+impl Handler for routes::RemoveStandby {
+    async fn handle(self, ctx: &AdminContext) -> Result<SiteStatus, S3Error> {
+        propose(SiteChange::RemoveStandby, ctx).await
     }
+}
 
-    /// Returns whether only the root credential may send the request. A standby receives root's
-    /// access keys, and a primary gets root's rights.
-    pub(crate) fn needs_root(self) -> bool {
-        matches!(self, Self::Add | Self::Follow | Self::Discard)
+impl Handler for routes::RetryStandby {
+    async fn handle(self, ctx: &AdminContext) -> Result<SiteStatus, S3Error> {
+        let now_ms = ctx.now.as_millis();
+        propose(SiteChange::RetryFailed { now_ms }, ctx).await
     }
+}
 
-    pub(crate) async fn handle(self, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-        let change = match self {
-            Self::Follow => return follow(ctx).await,
-            Self::Progress => return record_progress(ctx).await,
-            Self::Status => None,
-            Self::Add => Some(add_standby(ctx).await?),
-            Self::Discard => Some(discard_bucket(ctx)?),
-            Self::Remove => Some(SiteChange::RemoveStandby),
-            Self::Retry => Some(SiteChange::RetryFailed {
-                now_ms: ctx.now.as_millis(),
-            }),
-            Self::Promote { force } if is_replaced(ctx) => Some(reinstate(ctx, force).await?),
-            Self::UndoFollow if is_replaced(ctx) => return Err(invalid_argument(REPLACED_MESSAGE)),
-            Self::UndoFollow => Some(SiteChange::Promote),
-            Self::Promote { .. } => {
+impl Handler for routes::PromoteStandby {
+    async fn handle(self, ctx: &AdminContext) -> Result<SiteStatus, S3Error> {
+        match (is_replaced(ctx), self.undo) {
+            (true, true) => Err(invalid_argument(REPLACED_MESSAGE)),
+            (true, false) => propose(reinstate(ctx, self.force).await?, ctx).await,
+            (false, true) => propose(SiteChange::Promote, ctx).await,
+            (false, false) => {
                 fail_over(ctx).await?;
-                None
+                Ok(ctx.replicator.site_status().await)
             }
-        };
-        if let Some(change) = change {
-            ctx.propose(Command::Sites(change)).await?;
         }
-        json_response(&ctx.replicator.site_status().await)
     }
+}
+
+/// Commits a change, and returns the resulting status.
+async fn propose(change: SiteChange, ctx: &AdminContext) -> Result<SiteStatus, S3Error> {
+    ctx.propose(Command::Sites(change)).await?;
+    Ok(ctx.replicator.site_status().await)
 }
 
 /// Returns the value of the promotion header for a request whose access key was rejected.
@@ -146,8 +118,10 @@ async fn reinstate(ctx: &AdminContext, force: bool) -> Result<SiteChange, S3Erro
 /// Returns the change that completes `standby/add`.
 ///
 /// A standby accepts only its own primary, once that is read-only. It then takes over the role.
-async fn add_standby(ctx: &AdminContext) -> Result<SiteChange, S3Error> {
-    let request: AddStandbyRequest = ctx.decrypt_json_body().await?;
+async fn add_standby(
+    request: AddStandbyRequest,
+    ctx: &AdminContext,
+) -> Result<SiteChange, S3Error> {
     let config = parse_server(&request.target)?;
     let site = Box::new(StandbySite {
         id: getrandom::u64().map_err(|_| ErrorCode::InternalError)?,
@@ -170,7 +144,7 @@ async fn add_standby(ctx: &AdminContext) -> Result<SiteChange, S3Error> {
                 excluded_bucket,
             }))
             .await?;
-            let synced = ctx.deployment.sync_leaseholders().await;
+            let synced = ctx.admin.sync_leaseholders().await;
             synced.map_err(|reason| {
                 let message = format!("Not every node has confirmed the new standby: {reason}.");
                 S3Error::new(ErrorCode::ServiceUnavailable, message)
@@ -183,15 +157,17 @@ async fn add_standby(ctx: &AdminContext) -> Result<SiteChange, S3Error> {
     }
 }
 
-fn discard_bucket(ctx: &AdminContext) -> Result<SiteChange, S3Error> {
-    let name: String = ctx.json_body()?;
-    parse_bucket(&name)?;
-    if !ctx.state.can_discard_on_standby(&name) {
-        return Err(invalid_argument(
-            "This site has no standby, or copies that bucket to it.",
-        ));
+impl Handler for routes::DiscardStandbyBucket {
+    async fn handle(self, ctx: &AdminContext) -> Result<SiteStatus, S3Error> {
+        let name = Self::read_body(ctx).await?;
+        parse_bucket(&name)?;
+        if !ctx.state.can_discard_on_standby(&name) {
+            return Err(invalid_argument(
+                "This site has no standby, or copies that bucket to it.",
+            ));
+        }
+        propose(SiteChange::DiscardBucket(name), ctx).await
     }
-    Ok(SiteChange::DiscardBucket(name))
 }
 
 /// Returns why a deployment must not become the standby of the one in `request`.
@@ -222,65 +198,68 @@ fn follow_obstacle(state: &State, request: &FollowRequest) -> Option<&'static st
     }
 }
 
-async fn follow(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-    let request: FollowRequest = ctx.json_body()?;
-    if let Some(obstacle) = follow_obstacle(&ctx.state, &request) {
-        return Err(invalid_argument(obstacle));
-    }
-    let Credential {
-        access_key,
-        secret_key,
-    } = match &ctx.state.sites.primary {
-        Some(primary) => primary.credential.clone(),
-        None => {
-            let random = || getrandom::u64().map_err(|_| ErrorCode::InternalError);
-            let credential =
-                PrimarySite::new_credential([random()?, random()?, random()?, random()?]);
-            let site = PrimarySite {
-                deployment: request.deployment,
-                url: request.url,
-                credential: credential.clone(),
-                since_ms: ctx.now.as_millis(),
-                complete_ms: None,
-                exceptions: Vec::new(),
-            };
-            ctx.propose(Command::Sites(SiteChange::SetPrimary(Box::new(site))))
-                .await?;
-            credential
+impl Handler for routes::FollowPrimary {
+    async fn handle(self, ctx: &AdminContext) -> Result<TargetCredentials, S3Error> {
+        let request = Self::read_body(ctx).await?;
+        if let Some(obstacle) = follow_obstacle(&ctx.state, &request) {
+            return Err(invalid_argument(obstacle));
         }
-    };
-    ctx.encrypted_json_response(&TargetCredentials {
-        access_key,
-        secret_key,
-        session_token: String::new(),
-    })
-    .await
+        let Credential {
+            access_key,
+            secret_key,
+        } = match &ctx.state.sites.primary {
+            Some(primary) => primary.credential.clone(),
+            None => {
+                let random = || getrandom::u64().map_err(|_| ErrorCode::InternalError);
+                let credential =
+                    PrimarySite::new_credential([random()?, random()?, random()?, random()?]);
+                let site = PrimarySite {
+                    deployment: request.deployment,
+                    url: request.url,
+                    credential: credential.clone(),
+                    since_ms: ctx.now.as_millis(),
+                    complete_ms: None,
+                    exceptions: Vec::new(),
+                };
+                ctx.propose(Command::Sites(SiteChange::SetPrimary(Box::new(site))))
+                    .await?;
+                credential
+            }
+        };
+        Ok(TargetCredentials {
+            access_key,
+            secret_key,
+            session_token: String::new(),
+        })
+    }
 }
 
-/// Stores the primary's report, unless the body is `null`.
-async fn record_progress(ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
-    let primary = ctx
-        .state
-        .sites
-        .primary
-        .as_ref()
-        .filter(|_| ctx.is_primary_site());
-    let mut stored = primary.ok_or(ErrorCode::AccessDenied)?.complete_ms;
-    if let Some(SiteProgress {
-        complete_ms,
-        exceptions,
-        ..
-    }) = ctx.json_body()?
-    {
-        ctx.propose(Command::Sites(SiteChange::ReportProgress {
+impl Handler for routes::ReportProgress {
+    /// Stores the primary's report, unless the body is `null`.
+    async fn handle(self, ctx: &AdminContext) -> Result<ProgressReceipt, S3Error> {
+        let primary = ctx
+            .state
+            .sites
+            .primary
+            .as_ref()
+            .filter(|_| ctx.is_primary_site());
+        let mut stored = primary.ok_or(ErrorCode::AccessDenied)?.complete_ms;
+        if let Some(SiteProgress {
             complete_ms,
             exceptions,
-        }))
-        .await?;
-        stored = stored.max(complete_ms);
+            ..
+        }) = Self::read_body(ctx).await?
+        {
+            ctx.propose(Command::Sites(SiteChange::ReportProgress {
+                complete_ms,
+                exceptions,
+            }))
+            .await?;
+            stored = stored.max(complete_ms);
+        }
+        Ok(ProgressReceipt {
+            complete_ms: stored,
+            root_user: ctx.root_access_key().to_owned(),
+        })
     }
-    json_response(&ProgressReceipt {
-        complete_ms: stored,
-        root_user: ctx.root_access_key().to_owned(),
-    })
 }

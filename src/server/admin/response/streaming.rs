@@ -7,51 +7,46 @@ use std::time::Duration;
 
 use admission::{Connection, Resource};
 use bytes::Bytes;
-use http::header::CONTENT_TYPE;
-use http::{HeaderValue, Response};
 use http_body::{Body, Frame};
-use http_body_util::Either;
 use s3_types::S3Error;
 use tokio::sync::mpsc;
 use tokio::time::{Interval, MissedTickBehavior, interval};
 
-use crate::response::AdminResponse;
+use crate::response::{AdminResponse, Content, JSON};
 
 /// How often an idle stream sends a space, so that proxies keep the connection open.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Streams lines, with keep-alive spaces, until the channel closes or the client disconnects.
-pub fn stream_lines(
+pub(crate) fn stream_lines(
     connection: &Connection,
     lines: impl FnOnce() -> mpsc::Receiver<Bytes>,
 ) -> Result<AdminResponse, S3Error> {
     let mut keep_alive = interval(KEEP_ALIVE_INTERVAL);
     // Do not catch up on ticks missed while lines were being sent.
     keep_alive.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    start_stream(connection, lines, Some(keep_alive))
+    start_stream(connection, JSON, lines, Some(keep_alive))
 }
 
 /// Streams a slowly produced body unchanged, without keep-alive spaces.
-pub fn stream_raw(
+pub(crate) fn stream_raw(
     connection: &Connection,
+    content_type: &'static str,
     parts: impl FnOnce() -> mpsc::Receiver<Bytes>,
 ) -> Result<AdminResponse, S3Error> {
-    start_stream(connection, parts, None)
+    start_stream(connection, content_type, parts, None)
 }
 
 fn start_stream(
     connection: &Connection,
+    content_type: &'static str,
     lines: impl FnOnce() -> mpsc::Receiver<Bytes>,
     keep_alive: Option<Interval>,
 ) -> Result<AdminResponse, S3Error> {
     connection.hold(connection.try_acquire(Resource::AdminStreams, 1)?);
-    let mut response = Response::new(Either::Right(StreamingBody {
-        lines: lines(),
-        keep_alive,
-    }));
-    let kind = HeaderValue::from_static("application/json");
-    response.headers_mut().insert(CONTENT_TYPE, kind);
-    Ok(response)
+    let lines = lines();
+    let content = Content::Stream(StreamingBody { lines, keep_alive });
+    Ok(AdminResponse::new(content_type, content))
 }
 
 /// The body of a streaming response.
@@ -90,7 +85,9 @@ mod tests {
 
         let connection = Connection::open(&Default::default(), [127, 0, 0, 1].into());
         let (sender, lines) = mpsc::channel(1);
-        let mut body = stream_lines(&connection, || lines).unwrap().into_body();
+        let Content::Stream(mut body) = stream_lines(&connection, || lines).unwrap().content else {
+            panic!("the response is not a stream");
+        };
         let mut next = async || {
             body.frame()
                 .await

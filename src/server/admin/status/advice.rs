@@ -4,11 +4,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use admin_api::response::{AdminResponse, json_response};
-use admin_api::{AdminContext, OidcProvider};
 use admin_types::advisor::{Check, Report};
 use admin_types::iam::PublicAccess;
 use admin_types::info::ServiceStatus;
+use admin_types::routes;
 use cluster_state::{FormatLevel, Limit, weak_password_warning};
 use drive::{Drive, used_percent};
 use futures_util::future::{BoxFuture, join_all};
@@ -18,15 +17,21 @@ use node_drives::topology::LayoutView;
 use proto::admin::FactsRequest;
 use s3_types::S3Error;
 use server_host::certs::trust::client_config;
+use server_node::local_node::LocalNode;
+use server_node::node_facts::NodeFacts;
 use server_node::reloadable::effective_config;
+use sts::OidcProvider;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use types::NodeId;
 
-use super::ClusterAdmin;
-use super::info::probe_ldap;
+use super::probe_ldap;
 use crate::advisor::evaluate;
 use crate::advisor::facts::{DriveFacts, Facts, RolloutFacts};
+use crate::cluster::ClusterAdmin;
+use crate::cluster::calls::{NodeHandler, Peer, from_document};
+use crate::context::AdminContext;
+use crate::handler::Handler;
 
 /// Time limit for each source of facts.
 const FACTS_TIMEOUT: Duration = Duration::from_secs(5);
@@ -39,20 +44,32 @@ const CALLER_CHECKS: [Check; 3] = [
     Check::WeakRootPassword,
 ];
 
-/// Returns the current findings.
-pub(super) async fn handle(
-    admin: &ClusterAdmin,
-    ctx: &AdminContext,
-) -> Result<AdminResponse, S3Error> {
-    let (ldap, ()) = tokio::join!(
-        probe_ldap(ctx),
-        admin.node.sources.notifier.refresh_states()
-    );
-    json_response(&report_for_caller(
-        admin.facts_for_caller().await,
-        &ldap,
-        ctx,
-    ))
+impl Handler for routes::GetAdvice {
+    async fn handle(self, ctx: &AdminContext) -> Result<Report, S3Error> {
+        let admin = &ctx.admin;
+        let (ldap, ()) = tokio::join!(
+            probe_ldap(ctx),
+            admin.node.sources.notifier.refresh_states()
+        );
+        Ok(report_for_caller(
+            admin.facts_for_caller().await,
+            &ldap,
+            ctx,
+        ))
+    }
+}
+
+impl NodeHandler for routes::GetAdvice {
+    type Input = ();
+    type Output = NodeFacts;
+
+    async fn execute((): (), node: &LocalNode) -> Result<Self::Output, String> {
+        Ok(node.facts().await)
+    }
+
+    async fn send((): (), peer: Peer<'_>) -> Result<NodeFacts, String> {
+        from_document(peer.call(FactsRequest {}).await?)
+    }
 }
 
 /// Adds the facts that only a request has, and evaluates them all.
@@ -124,10 +141,7 @@ impl ClusterAdmin {
     async fn facts(&self) -> Facts {
         let node = &self.node;
         let (mut responses, public_buckets, sites) = tokio::join!(
-            async {
-                self.collect(FactsRequest {}, FACTS_TIMEOUT, node.facts().await)
-                    .await
-            },
+            self.ask_all::<routes::GetAdvice>((), FACTS_TIMEOUT),
             timeout(FACTS_TIMEOUT, self.find_public_buckets()),
             timeout(FACTS_TIMEOUT, node.replicator.site_status()),
         );
@@ -161,7 +175,7 @@ impl ClusterAdmin {
             sites: sites.ok(),
             paused_jobs: state.jobs.controls.paused.clone(),
             drained_nodes: drained.map(|id| self.address(NodeId::new(*id))).collect(),
-            departed_nodes: super::secret::departed_nodes(self, &state),
+            departed_nodes: crate::secret::departed_nodes(self, &state),
             rollout: state.rollouts.unfinished().map(|rollout| RolloutFacts {
                 kind: rollout.goal.name(),
                 status: rollout.status_name(),

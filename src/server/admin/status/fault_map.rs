@@ -1,11 +1,11 @@
 //! The fault-tolerance map: what still works if the given drives or nodes fail.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
-use admin_api::response::{AdminResponse, json_response};
-use admin_api::{AdminContext, AssumedFailures, FaultMapRequest, invalid_argument};
 use admin_types::fault_map::{FaultMap, MapDrive, MapNode, MapSet};
 use admin_types::info::{FaultTolerance, Tolerance};
+use admin_types::routes;
+use admin_types::routes::parameters::invalid_argument;
 use auth::Action;
 use drive::{Drive, Status};
 use health::{Health, assess};
@@ -14,40 +14,71 @@ use node_drives::sharing::{drives_per_disk, space_shares};
 use s3_types::S3Error;
 use types::{NodeId, ObjectKey};
 
-use super::ClusterAdmin;
-use super::diagnostics::records_by_drive;
+use crate::cluster::ClusterAdmin;
+use crate::context::AdminContext;
+use crate::diagnostics::records_by_drive;
+use crate::handler::Handler;
 
-/// Returns the map, with the requested failures added to the actual ones.
-pub(super) async fn handle(
-    request: FaultMapRequest,
-    admin: &ClusterAdmin,
-    ctx: &AdminContext,
-) -> Result<AdminResponse, S3Error> {
-    let (mut map, health) = admin.fault_map(&request.failures);
-    check_names(request.failures, &map)?;
-    if let Some((bucket, key)) = request.object {
-        mark_object(&mut map, &bucket, key, admin, ctx).await?;
+/// Failures to simulate in addition to the actual ones.
+struct AssumedFailures {
+    /// Node addresses.
+    nodes: BTreeSet<String>,
+    /// Drives, as the node address followed by the path.
+    drives: BTreeSet<String>,
+}
+
+/// Returns the bucket and key whose drives are marked.
+fn marked_object(request: &routes::GetFaultMap) -> Result<Option<(String, ObjectKey)>, S3Error> {
+    match (
+        &request.bucket,
+        request.key.as_deref().map(ObjectKey::parse),
+    ) {
+        (None, None) => Ok(None),
+        (Some(bucket), Some(Ok(key))) => Ok(Some((bucket.clone(), key))),
+        _ => Err(invalid_argument(
+            "Give both a bucket and a valid key, or neither.",
+        )),
     }
-    let drives = map
-        .sets
-        .iter()
-        .filter(|set| set.in_use)
-        .flat_map(|set| &set.drives);
-    let is_healthy = drives
-        .filter(|drive| !drive.unused)
-        .all(|drive| drive.state == "online" && !drive.assumed_failed)
-        && health.is_complete
-        && health.uncertainty.is_none();
-    let (status, mut summary) = summarize(map.tolerance, map.drives_per_disk, is_healthy);
-    if let Some(uncertainty) = health.uncertainty.filter(|_| map.tolerance.read.is_some()) {
-        summary = format!("{summary} This is unconfirmed: {uncertainty}.");
+}
+
+impl Handler for routes::GetFaultMap {
+    fn validate(&self) -> Result<(), S3Error> {
+        marked_object(self).map(drop)
     }
-    json_response(&FaultMap {
-        status: status.to_owned(),
-        summary,
-        state_age_secs: admin.node.cluster_state.staleness().as_secs(),
-        ..map
-    })
+
+    async fn handle(self, ctx: &AdminContext) -> Result<FaultMap, S3Error> {
+        let admin = &ctx.admin;
+        let object = marked_object(&self)?;
+        let failures = AssumedFailures {
+            nodes: self.nodes,
+            drives: self.drives,
+        };
+        let (mut map, health) = admin.fault_map(&failures);
+        check_names(failures, &map)?;
+        if let Some((bucket, key)) = object {
+            mark_object(&mut map, &bucket, key, admin, ctx).await?;
+        }
+        let drives = map
+            .sets
+            .iter()
+            .filter(|set| set.in_use)
+            .flat_map(|set| &set.drives);
+        let is_healthy = drives
+            .filter(|drive| !drive.unused)
+            .all(|drive| drive.state == "online" && !drive.assumed_failed)
+            && health.is_complete
+            && health.uncertainty.is_none();
+        let (status, mut summary) = summarize(map.tolerance, map.drives_per_disk, is_healthy);
+        if let Some(uncertainty) = health.uncertainty.filter(|_| map.tolerance.read.is_some()) {
+            summary = format!("{summary} This is unconfirmed: {uncertainty}.");
+        }
+        Ok(FaultMap {
+            status: status.to_owned(),
+            summary,
+            state_age_secs: admin.node.cluster_state.staleness().as_secs(),
+            ..map
+        })
+    }
 }
 
 impl ClusterAdmin {

@@ -2,14 +2,18 @@
 
 use std::cmp::Reverse;
 
-use admin_api::response::{AdminResponse, format_time, raw_json_response};
-use admin_api::{AdminContext, NodeNames};
+use admin_types::routes;
 use s3_types::S3Error;
 use serde_json::{Value, json};
 use server_host::metrics::HostMetrics;
 
-use super::metrics::from_hundredths;
-use super::{ByNode, ClusterAdmin, info};
+use super::server_info;
+use crate::cluster::ClusterAdmin;
+use crate::cluster::calls::ByNode;
+use crate::context::AdminContext;
+use crate::diagnostics::metrics::from_hundredths;
+use crate::handler::Handler;
+use crate::response::{AdminResponse, format_time, raw_json_response};
 
 /// Version of the report format.
 const VERSION: &str = "3";
@@ -17,21 +21,28 @@ const VERSION: &str = "3";
 /// beyond that document, and would then wait forever for the rest.
 const VERSION_LEN: usize = 4096;
 
+impl Handler for routes::GetHealthInfo {
+    async fn handle(self, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+        Ok(report(self.anonymize, ctx).await)
+    }
+}
+
+impl Handler for routes::GetObdInfo {
+    async fn handle(self, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
+        Ok(report(self.anonymize, ctx).await)
+    }
+}
+
 /// Returns the health report, preceded by a separate version document that clients check first.
-pub(super) async fn report(
-    names: NodeNames,
-    admin: &ClusterAdmin,
-    ctx: &AdminContext,
-) -> Result<AdminResponse, S3Error> {
+async fn report(is_anonymous: bool, ctx: &AdminContext) -> AdminResponse {
+    let admin = &ctx.admin;
     let host_metrics = admin.host_metrics().await;
     let version = json!({ "version": VERSION }).to_string();
     let mut document = report_json(&host_metrics, admin, ctx).await.to_string();
-    if names == NodeNames::Anonymized {
+    if is_anonymous {
         document = anonymize(document, host_metrics.keys());
     }
-    Ok(raw_json_response(format!(
-        "{version:VERSION_LEN$}\n{document}\n"
-    )))
+    raw_json_response(format!("{version:VERSION_LEN$}\n{document}\n"))
 }
 
 /// Replaces the node names with `server1`, `server2` and so on.
@@ -71,7 +82,7 @@ async fn report_json(
                 json!({ "info": { "os": system, "kernelVersion": release, "kernelArch": processor, "uptime": host.uptime_secs } })
             }),
         },
-        "minio": { "info": info::server_info(admin, ctx).await },
+        "minio": { "info": server_info(admin, ctx).await },
     })
 }
 

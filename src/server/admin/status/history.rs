@@ -1,16 +1,16 @@
-//! Sums the recent metrics of the nodes into series for charts, and ranks their tenants.
+//! Sums the recent metrics of the nodes into series for charts.
 
 use std::time::Duration;
 
-use admin_api::response::{AdminResponse, json_response};
-use admin_api::{AdminContext, HistoryRequest, invalid_argument};
 use admin_types::history::{MetricsHistory, MetricsSample};
-use admin_types::tenants::{ActivityReport, Scope};
-use proto::admin as pb;
+use admin_types::routes;
+use admin_types::routes::parameters::invalid_argument;
 use s3_types::S3Error;
+use server_node::local_node::LocalNode;
 
-use super::{ByNode, ClusterAdmin};
-use crate::node_admin::activity;
+use crate::cluster::calls::{ByNode, NodeHandler};
+use crate::context::AdminContext;
+use crate::handler::Handler;
 
 /// Maximum number of values in a series.
 const POINTS_MAX: u64 = 360;
@@ -18,59 +18,43 @@ const POINTS_MAX: u64 = 360;
 const SETTLED_SECS: u64 = MetricsSample::INTERVAL_SECS + 1;
 /// Timeout for the samples of a peer. It is short so that one hung node does not block the charts.
 const PEER_TIMEOUT: Duration = Duration::from_secs(3);
-/// How many users or buckets a report lists.
-const REPORT_LEN_MAX: usize = 100;
+const DEFAULT_PERIOD_SECS: u64 = 3600;
 
 type SamplesByNode = ByNode<Vec<MetricsSample>>;
 
-/// Returns the busiest users or buckets.
-pub(super) async fn top_tenants(
-    scope: Scope,
-    admin: &ClusterAdmin,
-    _: &AdminContext,
-) -> Result<AdminResponse, S3Error> {
-    let request = pb::ActivityRequest {
-        buckets: scope == Scope::Bucket,
-    };
-    let local = activity(&admin.node, request);
-    let mut report = ActivityReport::default();
-    for (address, entries) in admin.collect(request, PEER_TIMEOUT, local).await {
-        match entries {
-            Ok(entries) => report.entries.extend(entries),
-            Err(_) => report.unreachable_nodes.push(address),
+impl Handler for routes::GetMetricsHistory {
+    async fn handle(self, ctx: &AdminContext) -> Result<MetricsHistory, S3Error> {
+        let seconds = self.seconds.unwrap_or(DEFAULT_PERIOD_SECS);
+        let step = seconds
+            .div_ceil(POINTS_MAX)
+            .next_multiple_of(MetricsSample::INTERVAL_SECS);
+        let end = ctx.now.as_secs().saturating_sub(SETTLED_SECS) / step + 1;
+        let start = end.saturating_sub(seconds / step);
+        let mut nodes = ctx
+            .admin
+            .ask_all::<Self>((start * step, step), PEER_TIMEOUT)
+            .await;
+        nodes.retain(|address, _| self.node.as_ref().is_none_or(|node| node == address));
+        if nodes.is_empty() {
+            return Err(invalid_argument(
+                "The node is unknown. Use an address from `admin info`.",
+            ));
         }
+        let times = (start..end).map(|index| index * step).collect();
+        Ok(sum_nodes(&nodes, times, step))
     }
-    report.entries = admission::busiest(report.entries, REPORT_LEN_MAX);
-    json_response(&report)
 }
 
-/// Returns the series of the requested period.
-pub(super) async fn metrics(
-    request: HistoryRequest,
-    admin: &ClusterAdmin,
-    ctx: &AdminContext,
-) -> Result<AdminResponse, S3Error> {
-    let step = request
-        .seconds
-        .div_ceil(POINTS_MAX)
-        .next_multiple_of(MetricsSample::INTERVAL_SECS);
-    let end = ctx.now.as_secs().saturating_sub(SETTLED_SECS) / step + 1;
-    let start = end.saturating_sub(request.seconds / step);
-    let since_s = start * step;
-    let local = admin.node.samples.downsample(since_s, step);
-    let call = pb::MetricsHistoryRequest {
-        since_s,
-        step_s: step,
-    };
-    let mut nodes = admin.collect(call, PEER_TIMEOUT, local).await;
-    nodes.retain(|address, _| request.node.as_ref().is_none_or(|node| node == address));
-    if nodes.is_empty() {
-        return Err(invalid_argument(
-            "The node is unknown. Use an address from `admin info`.",
-        ));
+impl NodeHandler for routes::GetMetricsHistory {
+    type Input = (u64, u64);
+    type Output = Vec<MetricsSample>;
+
+    async fn execute(
+        (since_s, step_s): Self::Input,
+        node: &LocalNode,
+    ) -> Result<Self::Output, String> {
+        Ok(node.samples.downsample(since_s, step_s))
     }
-    let times = (start..end).map(|index| index * step).collect();
-    json_response(&sum_nodes(&nodes, times, step))
 }
 
 fn sum_nodes(nodes: &SamplesByNode, times: Vec<u64>, step_secs: u64) -> MetricsHistory {

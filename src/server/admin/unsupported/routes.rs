@@ -1,10 +1,9 @@
 //! Checks that every MinIO admin route is either implemented or listed as unsupported.
 
-use http::Method;
 use s3_types::ErrorCode;
 
-use super::{UNSUPPORTED_ROUTES, unknown_route_error};
-use crate::router::op::Op;
+use super::UNSUPPORTED_ROUTES;
+use crate::router::table;
 
 /// Method, path and query of each route, as recent clients send them.
 const ROUTES: &[(&str, &str, &str)] = &[
@@ -162,10 +161,9 @@ const ROUTES: &[(&str, &str, &str)] = &[
 fn every_minio_route_is_implemented_or_listed() {
     let mut missing = Vec::new();
     for &(method, path, query) in ROUTES {
-        let method = Method::from_bytes(method.as_bytes()).unwrap();
-        if Op::parse(&method, path, query).unwrap().is_none() {
+        if let Err(error) = table::parse(method, path, query) {
             assert_eq!(
-                unknown_route_error(path).code,
+                error.code,
                 ErrorCode::NotImplemented,
                 "{method} {path}?{query}"
             );

@@ -7,19 +7,26 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use admin_api::{ReleaseSource, RolloutAction, RolloutOptions, UpdateOp, UpdateReply};
 use admin_types::update::UpdateStatus;
 use rollout::{Goal, Phase, Rollout, RolloutState, Status};
 use s3_types::{ErrorCode, S3Error};
 use server_node::local_node::LocalNode;
 use tokio::time::timeout;
 
-use crate::update::{Process, Updater};
+use crate::update::{Process, ReleaseSource, RolloutOptions, Updater};
 
 /// The longest wait after staging. Together, both stay below the ten minutes that `mc` waits.
 const WAIT_MAX: Duration = Duration::from_secs(7 * 60);
 /// How long after a restart a request counts as a retry, even if its update has ended.
 const RETRY_WINDOW: Duration = Duration::from_secs(60);
+
+/// The update request of a MinIO client.
+pub(crate) struct MinioUpdate {
+    pub(crate) source: Option<ReleaseSource>,
+    pub(crate) options: RolloutOptions,
+    /// Whether the client repeats the request after a 503. Those from before 2024 do not.
+    pub(crate) is_repeated: bool,
+}
 
 /// Returns the ID of the update whose request the previous process could not answer, if any.
 pub(super) fn interrupted_update(node: &LocalNode, process: &Process) -> Option<u64> {
@@ -36,10 +43,10 @@ impl Updater {
     ///
     /// # Errors
     ///
-    /// Those of [`Self::handle`], and `XMinioAdminUpdateApplyFailure` if no node has been updated.
+    /// Those of [`Self::update`], and `XMinioAdminUpdateApplyFailure` if no node has been updated.
     pub(crate) async fn update_for_minio_client(
         self: &Arc<Self>,
-        op: &UpdateOp,
+        op: &MinioUpdate,
     ) -> Result<UpdateStatus, S3Error> {
         let restarting = || {
             let message = "The node is restarting; see `sarsen admin update status`.";
@@ -54,7 +61,7 @@ impl Updater {
                 wait_for_staging: true,
                 ..op.options
             };
-            self.handle(op.action.clone(), options).await?;
+            self.update(op.source.clone(), options).await?;
         }
         let id = self.state().current.map(|rollout| rollout.id);
         let outcome = |state: &RolloutState| match &state.current {
@@ -71,22 +78,17 @@ impl Updater {
         match outcome {
             Some(true) => Ok(status),
             // These clients do not repeat the request, so a single node could never succeed.
-            None if is_restarting
-                && op.format == UpdateReply::MinioV1
-                && status.nodes.len() == 1 =>
-            {
-                Ok(status)
-            }
+            None if is_restarting && !op.is_repeated && status.nodes.len() == 1 => Ok(status),
             None if is_restarting => Err(restarting()),
             _ => Err(describe_failure(status)),
         }
     }
 
     /// Returns whether the current rollout is the update that `op` requests.
-    async fn is_retry(&self, op: &UpdateOp) -> bool {
-        let url = match &op.action {
-            RolloutAction::Update(Some(ReleaseSource::Url(url))) => Some(url),
-            RolloutAction::Update(None) => self.config.update.url.as_ref(),
+    async fn is_retry(&self, op: &MinioUpdate) -> bool {
+        let url = match &op.source {
+            Some(ReleaseSource::Url(url)) => Some(url),
+            None => self.config.update.url.as_ref(),
             _ => None,
         };
         let (Some(url), Some(rollout)) = (url, self.state().current) else {

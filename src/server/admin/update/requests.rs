@@ -1,12 +1,16 @@
 //! Handles the operator's requests, on any node.
+//!
+//! A bad release causes `XMinioAdminUpdateURLNotReachable` or `XMinioAdminUpdateApplyFailure`. If
+//! the state of the rollout or of the nodes does not allow a request, it fails with
+//! `OperationAborted`.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use admin_api::{ReleaseSource, RolloutAction, RolloutOptions, map_propose_error};
-use admin_types::update::UpdateStatus;
+use admin_types::routes::parameters::RolloutFlags;
 use bytes::Bytes;
 use cluster_state::{CommandError, FormatLevel, ProposeError, RaiseLevelError};
+use iam::map_propose_error;
 use release::{BUNDLE_LEN_MAX, Bundle};
 use rollout::{
     Control, Error, Gates, Goal, Observation, Plan, RolloutState, SignedManifest, Status, Target,
@@ -23,61 +27,80 @@ const ATTEMPTS_MAX: usize = 10;
 /// How long a request waits for staging or for the current turn. The rollout is not affected.
 const WAIT_MAX: Duration = Duration::from_secs(120);
 
-impl Updater {
-    /// Performs an authorized request, and returns the resulting status.
-    ///
-    /// # Errors
-    ///
-    /// - `MethodNotAllowed` for an update or rollback if updates are disabled.
-    /// - `XMinioAdminUpdateURLNotReachable` or `XMinioAdminUpdateApplyFailure` for a bad release.
-    /// - `OperationAborted` if the state of the rollout or of the nodes does not allow the request.
-    pub(crate) async fn handle(
-        self: &Arc<Self>,
-        action: RolloutAction,
-        options: RolloutOptions,
-    ) -> Result<UpdateStatus, S3Error> {
-        match action {
-            RolloutAction::Status => {}
-            RolloutAction::Update(_) | RolloutAction::Rollback(_)
-                if !self.config.update.is_enabled =>
-            {
-                let message = "Updates are disabled by SARSEN_UPDATE=off or MINIO_UPDATE=off.";
-                return Err(S3Error::new(ErrorCode::MethodNotAllowed, message));
-            }
-            RolloutAction::Update(source) => self.update(source, options).await?,
-            RolloutAction::Rollback(source) => self.roll_back(source, options).await?,
-            RolloutAction::Restart => self.start(Goal::Restart, options, None).await?,
-            RolloutAction::Drain(_) if self.node.topology.is_single_node() => {
-                return Err(S3Error::invalid_request(
-                    "The only node of a deployment cannot be drained.",
-                ));
-            }
-            RolloutAction::Drain(node) => {
-                self.start(Goal::Drain(self.find_node(&node)?), options, None)
-                    .await?
-            }
-            RolloutAction::Undrain(node) => {
-                self.control(Control::Undrain(self.find_node(&node)?))
-                    .await?
-            }
-            RolloutAction::Pause => self.control(Control::Pause).await?,
-            RolloutAction::Resume => {
-                self.control(Control::Resume {
-                    force: options.force,
-                })
-                .await?
-            }
-            RolloutAction::Cancel => self.control(Control::Cancel).await?,
-            RolloutAction::Finalize => self.finalize().await?,
+/// Where a release comes from.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum ReleaseSource {
+    /// The URL of a bundle.
+    Url(String),
+    /// An uploaded bundle.
+    Bundle(Bytes),
+    /// Only its version, because the nodes receive it in an image or package.
+    Version(String),
+}
+
+/// The options of a rollout.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) struct RolloutOptions {
+    /// Whether an update or rollback ends after staging.
+    pub(crate) dry_run: bool,
+    /// Whether to proceed if the layout cannot spare a node.
+    pub(crate) allow_downtime: bool,
+    /// Whether to skip offline nodes and the availability gates.
+    pub(crate) force: bool,
+    /// Whether the response waits until all nodes have finished staging.
+    pub(crate) wait_for_staging: bool,
+}
+
+impl From<RolloutFlags> for RolloutOptions {
+    fn from(flags: RolloutFlags) -> Self {
+        Self {
+            dry_run: flags.dry_run,
+            allow_downtime: flags.confirm,
+            force: flags.force,
+            wait_for_staging: false,
         }
-        Ok(self.status().await)
+    }
+}
+
+impl Updater {
+    /// Restarts the nodes one at a time.
+    pub(crate) async fn restart_all(
+        self: &Arc<Self>,
+        options: RolloutOptions,
+    ) -> Result<(), S3Error> {
+        self.start(Goal::Restart, options, None).await
     }
 
-    async fn update(
+    /// Takes the node with this address out of service.
+    pub(crate) async fn drain(
+        self: &Arc<Self>,
+        node: &str,
+        options: RolloutOptions,
+    ) -> Result<(), S3Error> {
+        if self.node.topology.is_single_node() {
+            return Err(S3Error::invalid_request(
+                "The only node of a deployment cannot be drained.",
+            ));
+        }
+        self.start(Goal::Drain(self.find_node(node)?), options, None)
+            .await
+    }
+
+    fn check_enabled(&self) -> Result<(), S3Error> {
+        if self.config.update.is_enabled {
+            return Ok(());
+        }
+        let message = "Updates are disabled by SARSEN_UPDATE=off or MINIO_UPDATE=off.";
+        Err(S3Error::new(ErrorCode::MethodNotAllowed, message))
+    }
+
+    /// Updates to a release, by default the one at the configured URL.
+    pub(crate) async fn update(
         self: &Arc<Self>,
         source: Option<ReleaseSource>,
         options: RolloutOptions,
     ) -> Result<(), S3Error> {
+        self.check_enabled()?;
         self.state().check_idle(false).map_err(rejected)?;
         let source = source.or(self.config.update.url.clone().map(ReleaseSource::Url));
         let message = "No release URL is configured. Pass the URL or file of a release bundle, or \
@@ -88,11 +111,13 @@ impl Updater {
         self.start(Goal::Update(target), options, upload).await
     }
 
-    async fn roll_back(
+    /// Returns to the previous version, by default with the binary that each node has retained.
+    pub(crate) async fn roll_back(
         self: &Arc<Self>,
         source: Option<ReleaseSource>,
         options: RolloutOptions,
     ) -> Result<(), S3Error> {
+        self.check_enabled()?;
         let state = self.state();
         let previous = state
             .previous_versions
@@ -226,7 +251,7 @@ impl Updater {
         Ok(())
     }
 
-    async fn control(&self, control: Control) -> Result<(), S3Error> {
+    pub(crate) async fn control(&self, control: Control) -> Result<(), S3Error> {
         self.change(&|state, observation| state.control(control, observation))
             .await
             .map(drop)
@@ -247,7 +272,7 @@ impl Updater {
         Err(ErrorCode::OperationAborted.into())
     }
 
-    async fn finalize(&self) -> Result<(), S3Error> {
+    pub(crate) async fn finalize(&self) -> Result<(), S3Error> {
         let cluster_state = &self.node.cluster_state;
         // This comes first, so that no rollback can start while the level rises.
         self.control(Control::Finalize).await?;
@@ -262,7 +287,7 @@ impl Updater {
     }
 
     /// Returns the ID of the only node with this address or host name.
-    fn find_node(&self, name: &str) -> Result<u64, S3Error> {
+    pub(crate) fn find_node(&self, name: &str) -> Result<u64, S3Error> {
         let name = name
             .rsplit("://")
             .next()

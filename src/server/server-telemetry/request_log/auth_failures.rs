@@ -9,7 +9,6 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use admin_api::StsHandler;
 use admission::Connection;
 use auth::{RequestView, SignatureClaim};
 use http::{Method, Request};
@@ -19,6 +18,7 @@ use parking_lot::Mutex;
 use rpc::JoinError;
 use s3_types::ErrorCode;
 use server_http::listen::VerifiedClient;
+use sts::StsHandler;
 use support::LogLimiter;
 use tokio::time::{Instant, sleep, timeout};
 use tokio_rustls::server::TlsStream;

@@ -3,7 +3,6 @@
 use std::thread::panicking;
 use std::time::{Duration, Instant};
 
-use admin_api::TraceKind;
 use admin_types::diagnostics::{HttpTrace, TraceEntry, TracedRequest, TracedResponse, TracedStats};
 use http::header::{CONTENT_LENGTH, HOST, HeaderName, USER_AGENT};
 use http::{HeaderMap, Method, Request, Response, StatusCode, Uri, Version};
@@ -16,6 +15,7 @@ use types::Timestamp;
 
 use super::redact;
 use crate::node_context::NodeContext;
+use crate::stream_request::TraceKind;
 
 /// Returns the conventional status for a client that disconnected before the response.
 fn client_closed_request() -> StatusCode {
@@ -112,7 +112,7 @@ impl RequestRecord {
     /// Returns whether this is a health probe or metrics scrape.
     pub(crate) fn is_internal(&self) -> bool {
         let path = self.uri.path();
-        path.starts_with("/minio/") && !admin_api::AdminHandler::handles_path(path)
+        path.starts_with("/minio/") && !admin_types::routes::is_admin_path(path)
     }
 
     /// Returns whether the response had a 4xx or 5xx status.
@@ -166,7 +166,7 @@ impl RequestRecord {
     fn function_name(&self) -> String {
         let api = match self.outcome.operation {
             Some(_) => "s3",
-            None if admin_api::AdminHandler::handles_path(self.uri.path()) => "admin",
+            None if admin_types::routes::is_admin_path(self.uri.path()) => "admin",
             None if self.is_internal() => "internal",
             None if self.uri.path() == "/" => "sts",
             None => "s3",

@@ -2,13 +2,10 @@
 
 use std::sync::Arc;
 
-use admin_api::{
-    IdentityPlugin, IdentityProviders, LdapProvider, OidcProvider, StreamRequest, StsHandler,
-};
+use admin::{AdminHandler, ClusterAdmin};
 use bulk::BulkService;
 use cluster_state::ClusterState;
 use maintenance::MaintenanceConfig;
-use server_admin::admin_backend::ClusterAdmin;
 use server_config::{Config, IdentityConfig};
 use server_host::certs::trust::client_config;
 use server_host::memory_max;
@@ -20,6 +17,8 @@ use server_node::reloadable::Reloadable;
 use server_node::s3_service::{S3Service, default_request_slots, s3_handler_config};
 use server_telemetry::request_log::RequestLogger;
 use server_telemetry::router::Router;
+use server_telemetry::stream_request::StreamRequest;
+use sts::{IdentityPlugin, IdentityProviders, LdapProvider, OidcProvider, StsHandler};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::task::JoinSet;
@@ -77,17 +76,7 @@ impl ApiBuilder {
         let node = &self.node;
         let mut tasks = JoinSet::new();
         let ldap = start_ldap(&config.identity, &node.cluster_state, &mut tasks);
-        let admin = admin_api::AdminHandler {
-            bulk: Arc::clone(&self.bulk),
-            iam: Arc::clone(&node.iam),
-            cluster_state: Arc::clone(&node.cluster_state),
-            deployment: Arc::<ClusterAdmin>::clone(&self.backend),
-            keyring: Arc::clone(&node.keyring),
-            replicator: Arc::clone(&node.replicator),
-            notifier: Arc::clone(&node.sources.notifier),
-            ldap: ldap.clone(),
-            response_keys: Arc::default(),
-        };
+        let admin = AdminHandler::new(&self.backend, &self.bulk, ldap.clone());
         let sts = StsHandler::new(
             Arc::clone(&node.iam),
             Arc::clone(&node.cluster_state),

@@ -1,7 +1,7 @@
 //! The steps of startup that commands run without starting the server.
 
-use server_admin::setup_file;
-use server_admin::update::RESTART_CHECK_VARIABLE;
+use admin::setup_file;
+use admin::update::RESTART_CHECK_VARIABLE;
 use server_config::{Config, Tls};
 use server_host::interfaces;
 use server_http::tls::Certificates;

@@ -3,10 +3,10 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use admin::operator::NodeAdminServer;
+use admin::update::Process;
 use node_drives::registry::SINGLE_NODE_ID;
 use node_join::{ClusterError, PeerAcceptor};
-use server_admin::operator::NodeAdminServer;
-use server_admin::update::Process;
 use server_config::{Config, find_local_node};
 use server_host::tasks::TaskGroup;
 use server_http::counters::Metrics;

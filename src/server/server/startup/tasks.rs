@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use admin::setup_file;
 use futures_util::FutureExt;
 use maintenance::{
     Maintenance, MaintenanceConfigWatch, cancel_stale_deletions, renew_leases, run_layout_agent,
@@ -11,7 +12,6 @@ use node_drives::degraded::restart_when_recovered;
 use node_drives::discovery::remove_obsolete_metadata;
 use node_drives::reattach::{DriveMonitor, spawn_probes};
 use node_drives::topology::{maintain_bootstrap_files, maintain_secret_copies};
-use server_admin::setup_file;
 use server_config::Config;
 use server_host::tasks::{Phase, TaskGroup, TaskRegistry};
 use server_http::listen::Caller;
@@ -89,7 +89,7 @@ pub(super) fn spawn_data_tasks(
     work.spawn("heal jobs", async move { owner.heal_jobs.run().await });
     work.spawn("bucket deletions", cancel_stale_deletions(state()));
     work.spawn_finite("bucket directories", watch_bucket_directories(started));
-    spawn_key_tasks(context.config, started, &node.keyring, &node.jobs, work);
+    spawn_key_tasks(started, &node.keyring, &node.jobs, work);
 
     work.spawn("usage of drives", run_full_counts(topology()));
     let follower = follow_leader(state(), peers(), usage.clone());

@@ -3,6 +3,9 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use admin::ClusterAdmin;
+use admin::operator::NodeAdminServer;
+use admin::update::{Process, Updater};
 use bulk::BulkService;
 use cluster_state::JobCaller;
 use futures_util::future::join_all;
@@ -12,9 +15,6 @@ use node_drives::directories::INSPECT_TIMEOUT;
 use node_drives::state_init::configured_root;
 use node_join::PeerAcceptor;
 use s3_api::Quotas;
-use server_admin::admin_backend::ClusterAdmin;
-use server_admin::operator::NodeAdminServer;
-use server_admin::update::{Process, Updater};
 use server_config::Config;
 use server_host::profile::Profiler;
 use server_host::tasks::TaskGroup;
@@ -147,14 +147,12 @@ pub(super) fn start_admin(
 pub(super) fn new_importer(
     config: &Config,
     node: &Arc<LocalNode>,
-    backend: &Arc<ClusterAdmin>,
     connect: &InMemoryConnector,
     nested_drives: Vec<PathBuf>,
 ) -> Arc<Importer> {
     let connect = Arc::clone(connect);
     let connector = Arc::new(move || connect(IMPORT_CALLER));
-    let admin = Arc::<ClusterAdmin>::clone(backend);
-    Importer::new(config, node, admin, connector, nested_drives)
+    Importer::new(config, node, connector, nested_drives)
 }
 
 pub(super) fn bulk_service(node: &LocalNode, connect: InMemoryConnector) -> Arc<BulkService> {

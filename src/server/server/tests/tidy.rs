@@ -24,7 +24,7 @@ const BOXED_FUTURE_CRATES: [&str; 7] = [
     "node-drives",
     "node-join",
     "server-node",
-    "server-admin",
+    "admin",
 ];
 /// The files that may contain `unsafe`. Each must justify it.
 const UNSAFE_FILES: [&str; 6] = [
@@ -32,7 +32,7 @@ const UNSAFE_FILES: [&str; 6] = [
     "src/storage/erasure/md5/x86.rs",
     "src/server/server/allocator.rs",
     "src/server/server-host/allocator.rs",
-    "src/server/server-admin/update/process/sys.rs",
+    "src/server/admin/update/process/sys.rs",
     "src/services/maintenance/tests/sim/entropy.rs",
 ];
 /// The files that may use thread-local state: for the owner of drive time, the panic hook, the
@@ -47,11 +47,11 @@ const THREAD_LOCAL_FILES: [&str; 6] = [
 ];
 /// The admin API files that may return `NotImplemented`: the central list, and the STS protocol.
 const NOT_IMPLEMENTED_FILES: [&str; 5] = [
-    "unsupported.rs",
-    "unsupported/routes.rs",
-    "providers/oidc.rs",
-    "sts.rs",
-    "sts/request.rs",
+    "src/server/admin/unsupported.rs",
+    "src/server/admin/unsupported/routes.rs",
+    "src/api/sts/providers/oidc.rs",
+    "src/api/sts/handler.rs",
+    "src/api/sts/request.rs",
 ];
 /// Features that must not be enabled in a release binary.
 const TEST_FEATURES: [&str; 6] = [
@@ -125,7 +125,7 @@ fn crate_of(path: &str) -> Option<Crate> {
 fn is_forbidden_import(importer: &str, imported: &str) -> bool {
     match imported {
         "cli" => importer != "server",
-        "admin-api" | "s3-api" => {
+        "admin" | "sts" | "s3-api" => {
             ["server-host", "server-config", "server-http"].contains(&importer)
         }
         // The console could reach data without authorization (decision 0051).
@@ -374,10 +374,11 @@ fn test_features(files: &[Source]) -> Vec<String> {
 /// Finds unimplemented admin routes outside the central list, which gives an alternative for each.
 fn unlisted_stubs(files: &[Source]) -> Vec<String> {
     let is_route = |file: &&Source| {
-        let name = ["src/api/admin-api/", "src/server/server-admin/"]
+        let name = ["src/api/sts/", "src/server/admin/"]
             .into_iter()
             .find_map(|folder| file.path.strip_prefix(folder));
-        name.is_some_and(|name| name.ends_with(".rs") && !NOT_IMPLEMENTED_FILES.contains(&name))
+        name.is_some_and(|name| name.ends_with(".rs"))
+            && !NOT_IMPLEMENTED_FILES.contains(&file.path.as_str())
     };
     let has_stub = |file: &&Source| {
         let code = production(&file.text);
@@ -594,12 +595,12 @@ const VIOLATIONS: [Case; 22] = [
     (unsafe_code, UNSAFE_FILES[0], "fn f() { unsafe { g() } }\n"),
     (
         unlisted_stubs,
-        "src/api/admin-api/node_op/heal.rs",
+        "src/api/sts/providers/ldap.rs",
         "fn f() { g(ErrorCode::NotImplemented) }\n",
     ),
     (
         unlisted_stubs,
-        "src/server/server-admin/admin_backend/heal.rs",
+        "src/server/admin/heal.rs",
         "fn f() { g(ErrorCode::NotImplemented) }\n",
     ),
     (banned_markers, "docs/a.md", concat!("a\nTO", "DO: b\n")),
@@ -668,7 +669,7 @@ fn rules_accept_valid_code() {
         ),
         (
             unlisted_stubs,
-            "src/api/admin-api/unsupported.rs",
+            "src/server/admin/unsupported.rs",
             "fn f() { g(ErrorCode::NotImplemented) }\n",
         ),
         (

@@ -27,8 +27,9 @@ const ID_LEN_MAX: usize = 64;
 
 /// What distinguishes an entry from earlier ones with its DN.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct EntryIdentity {
-    pub(crate) id: Option<String>,
+pub struct EntryIdentity {
+    /// The permanent ID, if the server reports one.
+    pub id: Option<String>,
     /// In Unix milliseconds, rounded down to seconds.
     created_ms: Option<u64>,
 }
@@ -74,12 +75,13 @@ fn parse_time(text: &str) -> Option<u64> {
 
 /// A user as the LDAP server reports it.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) struct LdapUser {
+pub struct LdapUser {
     /// The normalized DN.
-    pub(crate) dn: String,
+    pub dn: String,
     /// The server's spelling of a DN that is not ASCII.
     pub(super) spelling: Option<String>,
-    pub(crate) identity: EntryIdentity,
+    /// What distinguishes the entry from earlier ones with its DN.
+    pub identity: EntryIdentity,
     /// The login name, in lower case.
     pub(crate) login: String,
     /// The user's groups, by normalized DN.
@@ -109,7 +111,7 @@ impl LdapUser {
     /// Suspends what was granted to earlier entries with the DN of this user or of one of the groups.
     ///
     /// Returns whether the record of this user's DN is that of an earlier entry.
-    pub(crate) async fn suspend_predecessors(
+    pub async fn suspend_predecessors(
         &self,
         cluster_state: &ClusterState,
     ) -> Result<bool, ProposeError> {
@@ -156,7 +158,7 @@ impl LdapUser {
     }
 
     /// Records the user and ends a suspension. Call [`Self::suspend_predecessors`] first.
-    pub(crate) async fn store(
+    pub async fn store(
         &self,
         cluster_state: &ClusterState,
         principal: Principal,
@@ -184,17 +186,18 @@ impl LdapUser {
 }
 
 /// A group as the LDAP server reports it.
-pub(crate) struct LdapGroup {
+pub struct LdapGroup {
     /// The normalized DN.
-    pub(crate) dn: String,
-    pub(crate) identity: EntryIdentity,
+    pub dn: String,
+    /// What distinguishes the entry from earlier ones with its DN.
+    pub identity: EntryIdentity,
 }
 
 impl LdapGroup {
     /// Disables the record of an earlier entry with this DN, and binds the record to this entry.
     ///
     /// Only the Deny statements of a disabled group stay in force.
-    pub(crate) async fn disable_predecessor(
+    pub async fn disable_predecessor(
         &self,
         cluster_state: &ClusterState,
     ) -> Result<(), ProposeError> {
@@ -217,7 +220,7 @@ impl LdapGroup {
     }
 
     /// Stores the ID of this entry in the group's record, if it has one.
-    pub(crate) async fn bind(&self, cluster_state: &ClusterState) -> Result<(), ProposeError> {
+    pub async fn bind(&self, cluster_state: &ClusterState) -> Result<(), ProposeError> {
         let state = cluster_state.view();
         let stored = state.identities.groups.get(&self.dn);
         let is_due = state.format_level >= FormatLevel::V10

@@ -255,7 +255,7 @@ impl Claims {
     /// Returns the names in a claim, which is an array or a comma-separated string.
     pub(super) fn names(&self, claim: &str) -> BTreeSet<String> {
         match self.others.get(claim) {
-            Some(Value::String(names)) => crate::request::split_names(names),
+            Some(Value::String(names)) => admin_types::routes::parameters::split_names(names),
             Some(Value::Array(names)) => {
                 let names = names.iter().filter_map(Value::as_str);
                 names.map(str::to_owned).collect()

@@ -1,13 +1,14 @@
 //! The network speed test.
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
+use admin_types::routes;
 use admin_types::speed_test::{NetworkSpeed, NodeNetworkSpeed};
 use bytes::Bytes;
 use futures_util::future::join_all;
-use proto::Convert;
-use proto::admin::{DownloadRequest, NetworkTestRequest, NetworkTestResponse};
+use proto::admin::DownloadRequest;
 use server_node::local_node::LocalNode;
 use server_node::node_admin_client::NodeAdminClient;
 use server_node::streaming::json_line;
@@ -16,6 +17,7 @@ use tokio::time::Instant;
 use types::NodeId;
 
 use super::{SpeedTestRunner, per_second};
+use crate::cluster::calls::NodeHandler;
 
 /// The size of each response, in bytes.
 const PAYLOAD_LEN: usize = 1 << 20;
@@ -32,17 +34,21 @@ pub(crate) fn send(len: usize) -> Result<Vec<u8>, String> {
 }
 
 /// Returns the bytes per second received from each peer, by node ID.
-pub(crate) async fn receive(node: &LocalNode, time: Duration) -> NetworkTestResponse {
-    let admin_client = &node.admin_client;
-    let peers: Vec<NodeId> = admin_client
-        .live_peers()
-        .map(|member| member.node)
-        .collect();
-    let received = peers
-        .into_iter()
-        .map(async |peer| (peer.as_u64(), receive_from(admin_client, peer, time).await));
-    let rates = join_all(received).await.into_iter().collect();
-    NetworkTestResponse { rates }
+impl NodeHandler for routes::TestNetwork {
+    type Input = Duration;
+    type Output = BTreeMap<u64, u64>;
+
+    async fn execute(time: Duration, node: &LocalNode) -> Result<Self::Output, String> {
+        let admin_client = &node.admin_client;
+        let peers: Vec<NodeId> = admin_client
+            .live_peers()
+            .map(|member| member.node)
+            .collect();
+        let received = peers
+            .into_iter()
+            .map(async |peer| (peer.as_u64(), receive_from(admin_client, peer, time).await));
+        Ok(join_all(received).await.into_iter().collect())
+    }
 }
 
 async fn receive_from(admin_client: &NodeAdminClient, peer: NodeId, time: Duration) -> u64 {
@@ -67,18 +73,14 @@ async fn receive_from(admin_client: &NodeAdminClient, peer: NodeId, time: Durati
 /// Makes all nodes download from each other at once, and reports each node's send and receive
 /// rates.
 pub(super) async fn measure(test: &SpeedTestRunner, time: Duration, sender: &mpsc::Sender<Bytes>) {
-    let duration_ns = time.to_proto();
-    let local = async { Ok(receive(&test.node, time).await) };
-    let received = test
-        .run_on_all(time, |_| NetworkTestRequest { duration_ns }, local)
-        .await;
+    let received = test.run_on_all::<routes::TestNetwork>(time, |_| time).await;
     let sent = |node: &NodeId| -> u64 {
         let from = received.values().flatten();
-        from.filter_map(|from| from.rates.get(&node.as_u64())).sum()
+        from.filter_map(|from| from.get(&node.as_u64())).sum()
     };
     let results = received.iter().map(|(node, from)| NodeNetworkSpeed {
         endpoint: test.address(node),
-        rx: from.as_ref().ok().map(|from| from.rates.values().sum()),
+        rx: from.as_ref().ok().map(|from| from.values().sum()),
         tx: from.is_ok().then(|| sent(node)),
         error: from.as_ref().err().cloned(),
     });

@@ -5,14 +5,13 @@ use std::convert::Infallible;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use admin_api::ObjectTestParams;
+use admin_types::routes;
 use admin_types::speed_test::{NodeObjectRates, ObjectRates, ObjectSpeed};
 use bytes::Bytes;
 use cluster_state::Principal;
 use futures_util::future::join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
-use proto::Convert;
-use proto::admin::{ObjectTestRequest, ObjectTestResponse};
+use serde::{Deserialize, Serialize};
 use server_node::local_node::LocalNode;
 use server_node::streaming::json_line;
 use store::{
@@ -23,7 +22,9 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use types::{BucketId, ByteRange, NodeId, ObjectKey, StorageClass};
 
+use super::request::ObjectTestParams;
 use super::{SpeedTestRunner, error_line, per_second};
+use crate::cluster::calls::NodeHandler;
 
 /// Autotuning stops at this many concurrent operations per node.
 const CONCURRENCY_MAX: usize = 256;
@@ -32,7 +33,27 @@ const BLOCK_LEN: usize = 1 << 20;
 /// Concurrent deletes during cleanup.
 const DELETE_CONCURRENCY: usize = 32;
 
-type NodeResults = BTreeMap<NodeId, Result<ObjectTestResponse, String>>;
+/// The write or read phase of a test.
+#[derive(Clone, Serialize, Deserialize)]
+pub(crate) struct Phase {
+    /// The ID of the temporary bucket.
+    bucket: u64,
+    /// The size of each object, in bytes.
+    size: u64,
+    concurrency: usize,
+    duration: Duration,
+    /// The number of objects that are available to read. `None` in the write phase.
+    written: Option<u64>,
+}
+
+#[derive(Clone, Default, Serialize, Deserialize)]
+pub(crate) struct PhaseResult {
+    /// The number of objects that were written or read.
+    objects: u64,
+    elapsed: Duration,
+}
+
+type NodeResults = BTreeMap<NodeId, Result<PhaseResult, String>>;
 
 fn key(node: NodeId, number: u64) -> Result<ObjectKey, String> {
     let key = ObjectKey::parse(&format!("{}/{number}", node.as_u64()));
@@ -40,45 +61,47 @@ fn key(node: NodeId, number: u64) -> Result<ObjectKey, String> {
 }
 
 /// Runs one phase on this node.
-pub(crate) async fn run(
-    node: &LocalNode,
-    phase: ObjectTestRequest,
-) -> Result<ObjectTestResponse, String> {
-    // The test bucket was just created, possibly through another node.
-    let barrier = node.cluster_state.barrier().await;
-    barrier.map_err(|error| error.to_string())?;
-    let store = &node.store;
-    let node_id = node.topology.node_id;
-    let bucket = BucketId::from_u64(phase.bucket);
-    let started = Instant::now();
-    let next = AtomicU64::new(0);
-    let done = AtomicU64::new(0);
-    // Use random data, which the storage cannot compress.
-    let mut block = vec![0; BLOCK_LEN];
-    getrandom::fill(&mut block).map_err(|error| error.to_string())?;
-    let body = RepeatingBody {
-        block: block.into(),
-        remaining: phase.size,
-    };
-    let worker = async || {
-        while started.elapsed() < Duration::from_nanos(phase.duration_ns) {
-            let number = next.fetch_add(1, Ordering::Relaxed);
-            match phase.written {
-                None => write(node, bucket, &key(node_id, number)?, body.clone()).await?,
-                Some(0) => return Err("no objects were written on this node".to_owned()),
-                Some(written) => read(store, bucket, &key(node_id, number % written)?).await?,
+impl NodeHandler for routes::TestObjects {
+    type Input = Phase;
+    type Output = PhaseResult;
+
+    async fn execute(phase: Phase, node: &LocalNode) -> Result<Self::Output, String> {
+        // The test bucket was just created, possibly through another node.
+        let barrier = node.cluster_state.barrier().await;
+        barrier.map_err(|error| error.to_string())?;
+        let store = &node.store;
+        let node_id = node.topology.node_id;
+        let bucket = BucketId::from_u64(phase.bucket);
+        let started = Instant::now();
+        let next = AtomicU64::new(0);
+        let done = AtomicU64::new(0);
+        // Use random data, which the storage cannot compress.
+        let mut block = vec![0; BLOCK_LEN];
+        getrandom::fill(&mut block).map_err(|error| error.to_string())?;
+        let body = RepeatingBody {
+            block: block.into(),
+            remaining: phase.size,
+        };
+        let worker = async || {
+            while started.elapsed() < phase.duration {
+                let number = next.fetch_add(1, Ordering::Relaxed);
+                match phase.written {
+                    None => write(node, bucket, &key(node_id, number)?, body.clone()).await?,
+                    Some(0) => return Err("no objects were written on this node".to_owned()),
+                    Some(written) => read(store, bucket, &key(node_id, number % written)?).await?,
+                }
+                done.fetch_add(1, Ordering::Relaxed);
             }
-            done.fetch_add(1, Ordering::Relaxed);
-        }
-        Ok::<_, String>(())
-    };
-    let workers = (0..phase.concurrency).map(|_| worker());
-    let results: Result<Vec<()>, String> = join_all(workers).await.into_iter().collect();
-    results?;
-    Ok(ObjectTestResponse {
-        objects: done.load(Ordering::Relaxed),
-        elapsed_ns: started.elapsed().to_proto(),
-    })
+            Ok::<_, String>(())
+        };
+        let workers = (0..phase.concurrency).map(|_| worker());
+        let results: Result<Vec<()>, String> = join_all(workers).await.into_iter().collect();
+        results?;
+        Ok(PhaseResult {
+            objects: done.load(Ordering::Relaxed),
+            elapsed: started.elapsed(),
+        })
+    }
 }
 
 /// A body that repeats one block, so that memory use is independent of the object size.
@@ -158,28 +181,28 @@ async fn measure_once(
     test: &SpeedTestRunner,
     params: &ObjectTestParams,
 ) -> Result<ObjectSpeed, String> {
-    let cluster_state = &test.node.cluster_state;
+    let cluster_state = &test.admin.node.cluster_state;
     let name = format!("speedtest-{:016x}", getrandom::u64().unwrap_or_default());
     let created = cluster_state.create_bucket(Principal::Administrator, name.clone(), false);
     let (bucket, _) = created.await.map_err(|error| error.to_string())?;
-    let task = |written| ObjectTestRequest {
+    let task = |written| Phase {
         bucket: bucket.as_u64(),
         size: params.size,
-        concurrency: params.concurrency.to_proto(),
-        duration_ns: params.duration.to_proto(),
+        concurrency: params.concurrency,
+        duration: params.duration,
         written,
     };
-    let local = run(&test.node, task(None));
     let writes = test
-        .run_on_all(params.duration, |_| task(None), local)
+        .run_on_all::<routes::TestObjects>(params.duration, |_| task(None))
         .await;
     let written = |node: &NodeId| match writes.get(node) {
         Some(Ok(response)) => response.objects,
         _ => 0,
     };
     let read = |node: &NodeId| task(Some(written(node)));
-    let local = run(&test.node, read(&test.node.topology.node_id));
-    let reads = test.run_on_all(params.duration, read, local).await;
+    let reads = test
+        .run_on_all::<routes::TestObjects>(params.duration, read)
+        .await;
     let cleared = delete_bucket(test, &name, bucket).await;
     cleared.map_err(|reason| format!("failed to delete the test bucket {name}: {reason}"))?;
     let mut failures = writes.values().map(|result| result.as_ref().err());
@@ -191,7 +214,7 @@ async fn measure_once(
     Ok(ObjectSpeed {
         version: release::VERSION.to_owned(),
         servers: test.nodes.len(),
-        disks: test.node.topology.handles().count(),
+        disks: test.admin.node.topology.handles().count(),
         size: params.size,
         concurrent: params.concurrency,
         put: rates(test, &writes, params.size),
@@ -203,7 +226,7 @@ fn rates(test: &SpeedTestRunner, results: &NodeResults, size: u64) -> ObjectRate
     let servers = results.iter().map(|(node, result)| {
         let response = result.clone().unwrap_or_default();
         let count = response.objects;
-        let duration = Duration::from_nanos(response.elapsed_ns);
+        let duration = response.elapsed;
         NodeObjectRates {
             endpoint: test.address(node),
             throughput_per_sec: per_second(count * size, duration),
@@ -221,8 +244,8 @@ fn rates(test: &SpeedTestRunner, results: &NodeResults, size: u64) -> ObjectRate
 
 /// Deletes a bucket and all that is in it.
 async fn delete_bucket(test: &SpeedTestRunner, name: &str, bucket: BucketId) -> Result<(), String> {
-    let cluster_state = &test.node.cluster_state;
-    let store = &test.node.store;
+    let cluster_state = &test.admin.node.cluster_state;
+    let store = &test.admin.node.store;
     let now = cluster_state.now();
     delete_objects(store, bucket, now)
         .await

@@ -3,23 +3,20 @@
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
-use http_body_util::BodyExt;
-use iam::IncomingBody;
-use proto::{admin as pb, convert_struct};
-use s3_types::{ErrorCode, Query, S3Error};
-use tokio::time::timeout;
-use types::parse_duration;
+use admin_types::routes;
+use s3_types::{ErrorCode, S3Error};
+use serde::{Deserialize, Serialize};
+
+use crate::diagnostics::requested_duration;
 
 /// Allowed object and file sizes. A started transfer always completes, so its size must be bounded.
 const SIZE_RANGE: RangeInclusive<u64> = 1..=5 << 30;
-const DURATION_RANGE: RangeInclusive<Duration> =
-    Duration::from_millis(100)..=Duration::from_secs(600);
 const CONCURRENCY_RANGE: RangeInclusive<usize> = 1..=256;
 const BLOCK_SIZE_RANGE: RangeInclusive<usize> = 4096..=64 << 20;
 
 /// A speed test and its parameters.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum SpeedTestRequest {
+pub(crate) enum SpeedTestRequest {
     /// Writes and reads objects through all nodes.
     Objects(ObjectTestParams),
     /// Writes and reads a file on every drive.
@@ -30,95 +27,74 @@ pub enum SpeedTestRequest {
 
 /// Parameters of an object speed test.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub struct ObjectTestParams {
+pub(crate) struct ObjectTestParams {
     /// Object size in bytes.
-    pub size: u64,
+    pub(crate) size: u64,
     /// Duration of the write phase, and of the read phase.
-    pub duration: Duration,
+    pub(crate) duration: Duration,
     /// Number of concurrent requests per node.
-    pub concurrency: usize,
+    pub(crate) concurrency: usize,
     /// Whether to repeat the test with higher concurrency while throughput improves.
-    pub autotune: bool,
+    pub(crate) autotune: bool,
 }
 
 /// Parameters of a drive speed test.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct DriveTestParams {
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct DriveTestParams {
     /// Size of the file on each drive, in bytes.
-    pub size: u64,
+    pub(crate) size: u64,
     /// Size of each read and write, in bytes.
-    pub block_size: usize,
+    pub(crate) block_size: usize,
     /// Whether a node tests its drives one at a time.
-    pub serial: bool,
+    pub(crate) serial: bool,
 }
 
-convert_struct!(DriveTestParams => pb::DriveTestRequest { size, block_size, serial });
-
+/// Missing parameters get the defaults of `mc`.
 impl SpeedTestRequest {
-    /// Parses a request. `kind` is the last path segment. Missing parameters get the defaults of
-    /// `mc`.
-    pub(crate) fn parse(kind: &str, query: &Query) -> Result<Self, S3Error> {
-        let value = |name: &str| query.value(name).filter(|value| !value.is_empty());
-        let number = |name: &str, default: u64| match value(name) {
-            Some(value) => value.parse().unwrap_or(u64::MAX),
-            None => default,
-        };
-        let usize_param = |name: &str, default| usize::try_from(number(name, default)).unwrap_or(0);
-        let duration = value("duration").map_or(Some(Duration::from_secs(10)), parse_duration);
-        let duration = duration.unwrap_or_default();
-        let is_set = |name: &str| value(name) == Some("true");
-        let (request, is_valid) = match kind {
-            "net" => (Self::Network(duration), DURATION_RANGE.contains(&duration)),
-            "drive" => {
-                let size = number("filesize", 1 << 30);
-                let block_size = usize_param("blocksize", 4 << 20);
-                let serial = is_set("serial");
-                let files = DriveTestParams {
-                    size,
-                    block_size,
-                    serial,
-                };
-                let is_valid = SIZE_RANGE.contains(&size) && BLOCK_SIZE_RANGE.contains(&block_size);
-                (Self::Drives(files), is_valid)
-            }
-            _ => {
-                let size = number("size", 64 << 20);
-                let concurrency = usize_param("concurrent", 32);
-                let autotune = is_set("autotune");
-                let params = ObjectTestParams {
-                    size,
-                    duration,
-                    concurrency,
-                    autotune,
-                };
-                let is_valid = SIZE_RANGE.contains(&size)
-                    && DURATION_RANGE.contains(&duration)
-                    && CONCURRENCY_RANGE.contains(&concurrency);
-                (Self::Objects(params), is_valid)
-            }
-        };
-        if is_valid {
-            Ok(request)
-        } else {
-            Err(ErrorCode::XMinioAdminInvalidArgument.into())
-        }
+    pub(crate) fn objects(request: &routes::TestObjects) -> Result<Self, S3Error> {
+        Ok(Self::Objects(ObjectTestParams {
+            size: within(request.size.unwrap_or(64 << 20), SIZE_RANGE)?,
+            duration: requested_duration(request.duration)?,
+            concurrency: within(request.concurrency.unwrap_or(32), CONCURRENCY_RANGE)?,
+            autotune: request.autotune,
+        }))
+    }
+
+    pub(crate) fn drives(request: &routes::TestDrives) -> Result<Self, S3Error> {
+        Ok(Self::Drives(DriveTestParams {
+            size: within(request.size.unwrap_or(1 << 30), SIZE_RANGE)?,
+            block_size: within(request.block_size.unwrap_or(4 << 20), BLOCK_SIZE_RANGE)?,
+            serial: request.serial,
+        }))
+    }
+
+    pub(crate) fn network(request: &routes::TestNetwork) -> Result<Self, S3Error> {
+        requested_duration(request.duration).map(Self::Network)
     }
 }
 
-/// Discards the body of a client upload test. The payload is not used, so it need not be signed.
-pub(crate) async fn discard_body(mut body: IncomingBody) -> Result<(), S3Error> {
-    let drain = async { while let Some(Ok(_)) = body.frame().await {} };
-    timeout(*DURATION_RANGE.end(), drain)
-        .await
-        .map_err(|_| ErrorCode::RequestTimeout.into())
+fn within<T: TryFrom<u64> + PartialOrd>(
+    value: u64,
+    range: RangeInclusive<T>,
+) -> Result<T, S3Error> {
+    let value = T::try_from(value)
+        .ok()
+        .filter(|value| range.contains(value));
+    value.ok_or_else(|| ErrorCode::XMinioAdminInvalidArgument.into())
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::handler::parse_for_test;
 
     fn parse(kind: &str, query: &str) -> Option<SpeedTestRequest> {
-        SpeedTestRequest::parse(kind, &Query::parse(query).unwrap()).ok()
+        let target = format!("?{query}");
+        match kind {
+            "net" => SpeedTestRequest::network(&parse_for_test(&target).ok()?).ok(),
+            "drive" => SpeedTestRequest::drives(&parse_for_test(&target).ok()?).ok(),
+            _ => SpeedTestRequest::objects(&parse_for_test(&target).ok()?).ok(),
+        }
     }
 
     #[test]

@@ -6,6 +6,7 @@
 use admin_types::access::{
     DecisionReason, ExplainRequest, Explanation, FailedCondition, StatementOutcome, StatementResult,
 };
+use admin_types::routes::parameters::{invalid_argument, parse_bucket};
 use auth::{
     Action, BUCKET_POLICY_ACTIONS, Effect, MalformedPolicy, Mismatch, Owner, Policy, Resource,
     StatementTrace, normalize_name,
@@ -19,7 +20,6 @@ use super::{
 };
 use crate::context::AdminContext;
 use crate::iam::policies::policy_json;
-use crate::request::{invalid_argument, parse_bucket};
 
 /// Maximum number of statements in a response.
 const STATEMENTS_MAX: usize = 200;

@@ -25,7 +25,7 @@ pub(super) async fn list(
     bucket: Option<&BucketName>,
     folder: &str,
     ctx: &AdminContext,
-) -> Result<Vec<&'static str>, S3Error> {
+) -> Result<Vec<String>, S3Error> {
     let mut simulator = simulate_caller(ctx);
     simulator.select_bucket(&ctx.state, bucket);
     let user = simulator.user();
@@ -64,7 +64,7 @@ pub(super) async fn list(
                 .any(|policy| policy.always_denies(user, action, &request.resource, context))
         };
         if request.is_allowed(&simulator) || (may_be_granted && !is_denied()) {
-            actions.push(action.as_str());
+            actions.push(action.as_str().to_owned());
         }
     }
     Ok(actions)

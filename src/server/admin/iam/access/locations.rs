@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use admin_types::access::{BucketAccessList, LocationAccess, UserAccess};
+use admin_types::routes::parameters::parse_bucket;
 use auth::Action;
 use iam::{AccessSimulator, PolicySource};
 use s3_types::{ErrorCode, S3Error};
@@ -13,7 +14,6 @@ use types::BucketName;
 
 use super::{SimulatedRequest, authorize_other_users, simulate_caller, simulate_other};
 use crate::context::AdminContext;
-use crate::request::parse_bucket;
 
 /// Maximum number of locations in a response.
 const LOCATIONS_MAX: usize = 1000;

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use admin_types::iam_archive::HOLD_POLICY_PREFIX;
+use admin_types::routes::parameters::Realm;
 use cluster_state::{
     AssignMode, Command, FormatLevel, Identities, IdentityChange, IndexKey, PolicyTarget,
     PolicyText,
@@ -14,7 +15,7 @@ use s3_types::S3Error;
 
 use super::entry::{Entry, Subject};
 use crate::context::AdminContext;
-use crate::iam::Realm;
+use crate::iam::realm_of;
 
 /// Commits the changes that lead from `before` to `after`, and releases those holders of an
 /// interrupted import that `entries` cover.
@@ -56,7 +57,7 @@ pub(super) async fn commit(
         }
     }
     // A new LDAP group may be newer than the last sync.
-    let is_new = |name: &String| Realm::Ldap.contains(name) && !before.groups.contains_key(name);
+    let is_new = |name: &String| realm_of(name) == Realm::Ldap && !before.groups.contains_key(name);
     if let Some(ldap) = ctx
         .ldap
         .as_ref()
@@ -99,7 +100,7 @@ fn affected(before: &Identities, after: &Identities) -> Vec<PolicyTarget> {
     });
     let mut all = Vec::from_iter(users.map(|(name, _)| PolicyTarget::User(name.clone())));
     // Their members may sign in for the first time.
-    let ldap_groups = groups.iter().filter(|name| Realm::Ldap.contains(name));
+    let ldap_groups = groups.iter().filter(|name| realm_of(name) == Realm::Ldap);
     all.extend(ldap_groups.map(|name| PolicyTarget::Group((*name).clone())));
     all
 }

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use admin_types::iam::{AddUserRequest, SERVICE_ACCOUNT_LIFETIME_MS};
 use admin_types::iam_archive::{GroupEntry, ImportedServiceAccount, MappingEntry};
+use admin_types::routes::parameters::{Realm, split_names};
 use auth::{Action, Statements, normalize_name};
 use cluster_state::{
     AssignMode, Credential, FormatLevel, Identities, IdentityChange, PolicyTarget, PolicyText,
@@ -18,8 +19,7 @@ use serde_json::Value;
 use crate::context::{AdminContext, delegation};
 use crate::iam::policies::{self, check_name, policy_json, policy_text};
 use crate::iam::users::{self, check_credential};
-use crate::iam::{Realm, service_accounts};
-use crate::request::split_names;
+use crate::iam::{realm_of, service_accounts};
 
 type Names = BTreeSet<String>;
 type Changes = Result<Vec<IdentityChange>, S3Error>;
@@ -147,7 +147,7 @@ impl Entry {
                 let (PolicyTarget::User(name) | PolicyTarget::Group(name)) = target;
                 let attached = attached_policies(identities, target);
                 attached.is_some_and(|attached| !attached.is_subset(names))
-                    || (attached.is_some() || Realm::Ldap.contains(name))
+                    || (attached.is_some() || realm_of(name) == Realm::Ldap)
                         && names.iter().any(may_deny)
             }
             Subject::Key(name) => {
@@ -328,7 +328,7 @@ async fn mapping_changes(
         mode: AssignMode::Replace,
         policies,
     }));
-    if !has_policies || !Realm::Ldap.contains(name) {
+    if !has_policies || realm_of(name) != Realm::Ldap {
         return Ok(changes);
     }
     let name = name.clone();
@@ -404,7 +404,7 @@ async fn key_changes(name: &str, mut entry: ImportedServiceAccount, ctx: &AdminC
     if existing == Some(&key) {
         return Ok(Vec::new());
     }
-    if Realm::Ldap.contains(&entry.parent)
+    if realm_of(&entry.parent) == Realm::Ldap
         && existing.is_none_or(|old| delegation::adds_access(old, &key))
     {
         if let Some(id) = &entry.ldap_id {

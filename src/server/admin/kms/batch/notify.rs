@@ -4,44 +4,49 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use cluster_state::ClusterState;
+use futures_util::future::BoxFuture;
 use http::Uri;
 use http_client::WebhookClient;
 use rustls::ClientConfig;
 use serde_json::{Value, json};
+use server_host::certs::trust::client_config;
+use sts::REQUEST_TIMEOUT;
 use tokio::time::sleep;
 
 use super::{definition, metric};
-use crate::outbound::REQUEST_TIMEOUT;
+use crate::cluster::ClusterAdmin;
 
 /// Maximum number of delivery attempts.
 const ATTEMPTS_MAX: usize = 3;
 const RETRY_DELAY: Duration = Duration::from_secs(3);
 
-/// Posts the final metric of each job that ends while this node is the Raft leader.
-///
-/// Runs until the cluster state shuts down.
-pub async fn notify_finished_jobs(
-    cluster_state: Arc<ClusterState>,
-    tls: impl Fn() -> ClientConfig,
-) {
-    let mut changes = cluster_state.watch_applied();
-    let mut running = BTreeSet::new();
-    loop {
-        for (id, job) in &cluster_state.view().keys.jobs {
-            if job.is_running() {
-                running.insert(*id);
-            } else if running.remove(id)
-                && cluster_state.is_leader()
-                && let Some(batch) = &job.batch
-                && let Some((url, token)) = definition::notify_target(&batch.definition)
-            {
-                tokio::spawn(post(url, token, json!(metric(*id, job)), tls()));
+impl ClusterAdmin {
+    /// Posts the final metric of each batch job that ends while this node is the Raft leader.
+    ///
+    /// Runs until the cluster state shuts down.
+    pub fn notify_finished_jobs(self: Arc<Self>) -> BoxFuture<'static, ()> {
+        Box::pin(async move {
+            let cluster_state = &self.node.cluster_state;
+            let mut changes = cluster_state.watch_applied();
+            let mut running = BTreeSet::new();
+            loop {
+                for (id, job) in &cluster_state.view().keys.jobs {
+                    if job.is_running() {
+                        running.insert(*id);
+                    } else if running.remove(id)
+                        && cluster_state.is_leader()
+                        && let Some(batch) = &job.batch
+                        && let Some((url, token)) = definition::notify_target(&batch.definition)
+                    {
+                        let tls = client_config(&self.config.webhooks.ca_paths);
+                        tokio::spawn(post(url, token, json!(metric(*id, job)), tls));
+                    }
+                }
+                if changes.changed().await.is_err() {
+                    return;
+                }
             }
-        }
-        if changes.changed().await.is_err() {
-            return;
-        }
+        })
     }
 }
 

@@ -10,7 +10,7 @@ use crate::source::{Source, block, production, test_modules};
 /// The crates whose top-level modules must not form an import cycle.
 const ACYCLIC_CRATES: [&str; 10] = [
     "storage/store",
-    "api/admin-api",
+    "api/sts",
     "api/s3-api",
     "server/server-host",
     "server/node-drives",
@@ -18,7 +18,7 @@ const ACYCLIC_CRATES: [&str; 10] = [
     "server/server-node",
     "server/server-http",
     "server/server-telemetry",
-    "server/server-admin",
+    "server/admin",
 ];
 /// The module name for items that the crate root defines itself.
 const ROOT: &str = "lib";
