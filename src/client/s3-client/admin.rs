@@ -1,6 +1,7 @@
 //! Requests to the MinIO-compatible admin API. Bodies that contain secrets are encrypted.
 
 use admin_types::lifecycle::DryRunReport;
+use admin_types::routes::DryRunLifecycle;
 use auth::{Salt, SecretKey, decrypt_payload, encrypt_payload};
 use bytes::Bytes;
 use http::Method;
@@ -181,13 +182,12 @@ impl S3Client {
     ) -> Result<DryRunReport, Error> {
         let mut report = DryRunReport::default();
         loop {
-            let mut request = AdminRequest::new(self, Method::POST, "lifecycle/dry-run")
-                .query("bucket", bucket)
-                .raw_body(document.into());
-            if let Some(marker) = &report.next_marker {
-                request = request.query("marker", marker);
-            }
-            report.merge(request.read_json().await?);
+            let request = DryRunLifecycle {
+                bucket: bucket.to_owned(),
+                marker: report.next_marker.clone(),
+                days_ahead: None,
+            };
+            report.merge(self.call_with(request, document).await?);
             if report.next_marker.is_none() {
                 return Ok(report);
             }

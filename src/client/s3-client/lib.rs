@@ -11,6 +11,7 @@
 mod admin;
 mod anonymous;
 mod body;
+mod call;
 mod client;
 mod delete;
 mod error;
@@ -36,6 +37,7 @@ mod write;
 pub use admin::{AdminRequest, array_items, encrypt_request, parse_document, str_field};
 pub use anonymous::AnonymousAccess;
 pub use body::{ByteStream, ConfirmRequest, Confirmation};
+pub use call::{Buffered, Call, Decode, Encode, Omissible};
 pub use client::{Download, Endpoint, InMemoryConnector, S3Client, TransportOptions, now};
 pub use delete::{Deleted, Deletion};
 pub use error::{ApiError, Error};

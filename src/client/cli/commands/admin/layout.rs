@@ -6,9 +6,11 @@ use admin_types::layout::{
     DomainTolerance, LayoutAddition, LayoutDrive, LayoutEdits, LayoutPlan, LayoutRemoval,
     LayoutStatus, LayoutSummary,
 };
+use admin_types::routes::{
+    AddDrives, ApplyLayout, CancelLayout, GetLayoutStatus, PlanLayout, RemoveDrives,
+};
 use clap::{Args, Subcommand};
-use http::Method;
-use s3_client::{AdminRequest, S3Client};
+use s3_client::S3Client;
 use serde_json::json;
 
 use crate::error::Error;
@@ -109,19 +111,15 @@ fn parse_label(text: &str) -> Result<(String, String), &'static str> {
     Ok((node.to_owned(), labels.to_owned()))
 }
 
-impl EditArgs {
-    /// Sends the edits, and prints the resulting plan.
-    async fn send(self, request: AdminRequest<'_>, output: Output) -> Result<LayoutPlan, Error> {
-        let edits = LayoutEdits {
-            width: self.width,
-            parity: self.parity,
-            drain: self.drain,
-            undrain: self.undrain,
-            labels: self.label.into_iter().collect(),
-        };
-        let (plan, json) = request.json(&edits).read_document().await?;
-        output.print(json, format_plan(&plan))?;
-        Ok(plan)
+impl From<EditArgs> for LayoutEdits {
+    fn from(args: EditArgs) -> Self {
+        Self {
+            width: args.width,
+            parity: args.parity,
+            drain: args.drain,
+            undrain: args.undrain,
+            labels: args.label.into_iter().collect(),
+        }
     }
 }
 
@@ -140,10 +138,9 @@ impl LayoutCommand {
         let alias = session.parse_remote(&self.scope().alias)?.alias;
         let client = session.client(&alias)?;
         let output = session.output;
-        let post = |path| AdminRequest::new(&client, Method::POST, path);
         match self {
             Self::Status(_) => {
-                let status = fetch_status(&client).await?;
+                let status = client.call(GetLayoutStatus).await?;
                 output.print(json!(status), format_status(&status))
             }
             Self::Add {
@@ -161,17 +158,24 @@ impl LayoutCommand {
                     witness,
                     address,
                 };
-                post("layout/add").json(&addition).send().await?;
+                client.call_with(AddDrives, &addition).await?;
                 let line = format!(
                     "Registered {}. Run `admin layout status` to check that the drives are online.",
                     addition.endpoints.join(" ")
                 );
                 output.print(json!(addition), line)
             }
-            Self::Plan(edits) => edits.send(post("layout/plan"), output).await.map(drop),
+            Self::Plan(edits) => {
+                let (plan, json) = client
+                    .call_with(PlanLayout, &edits.into())
+                    .document()
+                    .await?;
+                output.print(json, format_plan(&plan))
+            }
             Self::Apply { edits, force, wait } => {
-                let request = post("layout/apply").query("force", &force.to_string());
-                let plan = edits.send(request, output).await?;
+                let call = client.call_with(ApplyLayout { force }, &edits.into());
+                let (plan, json) = call.document().await?;
+                output.print(json, format_plan(&plan))?;
                 if wait {
                     wait_until_settled(&client, &plan, output).await?;
                 } else if !output.json {
@@ -180,9 +184,9 @@ impl LayoutCommand {
                 Ok(())
             }
             Self::Cancel(_) => {
-                let pending = fetch_status(&client).await?;
-                post("layout/cancel").send().await?;
-                let line = match fetch_status(&client).await?.width_change {
+                let pending = client.call(GetLayoutStatus).await?;
+                client.call(CancelLayout).await?;
+                let line = match client.call(GetLayoutStatus).await?.width_change {
                     Some(_) => "Cancelled. Rewritten objects now return to the earlier width.",
                     None if pending.pending_moves == 0 && pending.width_change.is_none() => {
                         "No moves were pending."
@@ -193,8 +197,7 @@ impl LayoutCommand {
             }
             Self::Remove { targets, force, .. } => {
                 let removal = LayoutRemoval { targets };
-                let request = post("layout/remove").query("force", &force.to_string());
-                request.json(&removal).send().await?;
+                client.call_with(RemoveDrives { force }, &removal).await?;
                 if force {
                     let warning = "Never start this hardware with its data again. Objects with too \
                                    few shards on other drives are lost: see `admin damage list`.";
@@ -208,11 +211,6 @@ impl LayoutCommand {
             }
         }
     }
-}
-
-async fn fetch_status(client: &S3Client) -> Result<LayoutStatus, Error> {
-    let request = AdminRequest::new(client, Method::GET, "layout/status");
-    Ok(request.read_json().await?)
 }
 
 /// Prints the progress whenever it changes. Fails if the plan is cancelled, or replaced by one that
@@ -231,7 +229,7 @@ async fn wait_until_settled(
     };
     let mut printed = None;
     loop {
-        let status = fetch_status(client).await?;
+        let status = client.call(GetLayoutStatus).await?;
         if status.width != plan.after.width
             || plan.moves > 0 && status.planned_moves == 0
             || status.settled && status.drives.iter().any(is_undrained)

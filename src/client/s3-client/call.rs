@@ -1,0 +1,349 @@
+//! Typed calls of the operations in [`admin_types::routes`].
+
+use std::marker::PhantomData;
+
+use admin_types::routes::Request;
+use admin_types::routes::body::{
+    Binary, Either, Empty, Encrypted, Form, Json, Lines, NoContent, Optional, Text, Xml, Yaml, Zip,
+};
+use auth::decrypt_payload;
+use bytes::Bytes;
+use futures_util::future::BoxFuture;
+use http::{HeaderValue, Method};
+use serde::Serialize;
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+
+use crate::admin::encrypt_request;
+use crate::client::S3Client;
+use crate::error::Error;
+use crate::json_lines::JsonLines;
+use crate::request::{ApiRequest, ApiResponse};
+
+impl S3Client {
+    /// Prepares an admin request without a body. Awaiting the result sends it.
+    pub fn call<R: Request<Body: Omissible>>(&self, request: R) -> Call<'_, R::Response> {
+        Call::new(self, to_api_request(&request))
+    }
+
+    /// Like [`Self::call`], with a body, which is encrypted if the route requires that.
+    pub fn call_with<R: Request<Body: Encode>>(
+        &self,
+        request: R,
+        body: &<R::Body as Encode>::Value,
+    ) -> Call<'_, R::Response> {
+        let body = <R::Body as Encode>::encode(body);
+        let is_encrypted = <R::Body as Encode>::IS_ENCRYPTED;
+        let request = to_api_request(&request);
+        Call::new(
+            self,
+            request.and_then(|request| self.attach(request, body, is_encrypted)),
+        )
+    }
+
+    fn attach(
+        &self,
+        request: ApiRequest,
+        body: Vec<u8>,
+        is_encrypted: bool,
+    ) -> Result<ApiRequest, Error> {
+        if !is_encrypted {
+            return Ok(request.body(body));
+        }
+        let ciphertext = encrypt_request(self.require_secret()?, &body)?;
+        // Without this content type, servers treat the body as JSON.
+        let content_type = HeaderValue::from_static("application/octet-stream");
+        Ok(request
+            .header("content-type", content_type)
+            .body(ciphertext))
+    }
+
+    /// Sends an admin request. Returns the decrypted response, and the error for a malformed body.
+    fn send_admin(
+        &self,
+        request: Result<ApiRequest, Error>,
+        is_encrypted: bool,
+    ) -> BoxFuture<'_, Result<(ApiResponse, Error), Error>> {
+        Box::pin(async move {
+            let (secret, request) = (self.require_secret()?, request?);
+            let mut response = self.send(&request).await?;
+            let invalid = Error::InvalidResponse(request.key);
+            // Older servers send an empty body for some operations.
+            if is_encrypted && !response.body.is_empty() {
+                let Some(plaintext) = decrypt_payload(secret, &response.body) else {
+                    return Err(invalid);
+                };
+                response.body = Bytes::copy_from_slice(&plaintext);
+            }
+            Ok((response, invalid))
+        })
+    }
+}
+
+fn to_api_request<R: Request>(request: &R) -> Result<ApiRequest, Error> {
+    let method = Method::from_bytes(R::ROUTE.method.as_bytes());
+    let method = method.map_err(|error| Error::Config(error.to_string()))?;
+    let target = request.target();
+    let request = ApiRequest::service(method, target.path.trim_start_matches('/'));
+    let query = target.query.iter();
+    Ok(query.fold(request, |request, (name, value)| request.query(name, value)))
+}
+
+/// An admin request whose response is of the kind `Kind`. Sending it fails if the alias has no
+/// credentials.
+///
+/// Awaiting it yields [`Decode::Value`]. Its methods yield other views of the response.
+#[must_use = "a call is sent only when it is awaited"]
+pub struct Call<'a, Kind> {
+    client: &'a S3Client,
+    request: Result<ApiRequest, Error>,
+    kind: PhantomData<fn() -> Kind>,
+}
+
+impl<'a, Kind> Call<'a, Kind> {
+    fn new(client: &'a S3Client, request: Result<ApiRequest, Error>) -> Self {
+        Self {
+            client,
+            request,
+            kind: PhantomData,
+        }
+    }
+}
+
+impl<Kind: Buffered> Call<'_, Kind> {
+    /// Returns the headers and the decrypted body.
+    pub async fn response(self) -> Result<ApiResponse, Error> {
+        let sent = self.client.send_admin(self.request, Kind::IS_ENCRYPTED);
+        Ok(sent.await?.0)
+    }
+
+    /// Returns the server's warning, which is empty if there is none.
+    pub async fn warning(self) -> Result<String, Error> {
+        let response = self.response().await?;
+        Ok(response.header(s3_types::WARNING_HEADER).to_owned())
+    }
+
+    /// Returns the JSON document with all of its fields, or `null` for an empty body.
+    pub async fn json(self) -> Result<Value, Error> {
+        self.read(parse_optional).await
+    }
+
+    async fn read<T>(self, parse: fn(Bytes) -> Option<T>) -> Result<T, Error> {
+        let sent = self.client.send_admin(self.request, Kind::IS_ENCRYPTED);
+        let (response, invalid) = sent.await?;
+        parse(response.body).ok_or(invalid)
+    }
+}
+
+impl<Kind: Decode<Value: DeserializeOwned + Default>> Call<'_, Kind> {
+    /// Returns the document as [`admin_types::from_response`] parses it, which tolerates MinIO's
+    /// placeholders, and the original for `--json` output.
+    pub async fn document(self) -> Result<(Kind::Value, Value), Error> {
+        self.read(|body| {
+            let json =
+                parse_optional(body.clone()).filter(|_| Kind::IS_ENCRYPTED || !body.is_empty())?;
+            Some((admin_types::from_response(&json).ok()?, json))
+        })
+        .await
+    }
+}
+
+impl<Kind> Call<'_, Lines<Kind>> {
+    /// Streams the lines of the response.
+    pub async fn lines(self) -> Result<JsonLines, Error> {
+        self.client.require_secret()?;
+        self.client.send_streaming(&self.request?).await
+    }
+}
+
+impl<'a, Kind: Decode + 'a> IntoFuture for Call<'a, Kind> {
+    type Output = Result<Kind::Value, Error>;
+    type IntoFuture = BoxFuture<'a, Self::Output>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(self.read(Kind::decode))
+    }
+}
+
+fn parse_optional(body: Bytes) -> Option<Value> {
+    match &*body {
+        [] => Some(Value::Null),
+        body => serde_json::from_slice(body).ok(),
+    }
+}
+
+/// A kind of request body that [`S3Client::call`] can leave out.
+pub trait Omissible {}
+
+impl Omissible for Empty {}
+impl<Kind> Omissible for Optional<Kind> {}
+
+/// A kind of request body that has content.
+pub trait Encode {
+    /// What the caller passes.
+    type Value: ?Sized;
+    /// Whether the body is encrypted with the caller's secret key.
+    const IS_ENCRYPTED: bool = false;
+
+    /// Returns the plaintext of the body.
+    fn encode(value: &Self::Value) -> Vec<u8>;
+}
+
+impl<T: Serialize> Encode for Json<T> {
+    type Value = T;
+
+    fn encode(document: &T) -> Vec<u8> {
+        json!(document).to_string().into_bytes()
+    }
+}
+
+impl<Kind: Encode> Encode for Encrypted<Kind> {
+    type Value = Kind::Value;
+    const IS_ENCRYPTED: bool = true;
+
+    fn encode(value: &Kind::Value) -> Vec<u8> {
+        Kind::encode(value)
+    }
+}
+
+impl<Kind: Encode> Encode for Optional<Kind> {
+    type Value = Kind::Value;
+    const IS_ENCRYPTED: bool = Kind::IS_ENCRYPTED;
+
+    fn encode(value: &Kind::Value) -> Vec<u8> {
+        Kind::encode(value)
+    }
+}
+
+/// A kind of response that can be read at once.
+pub trait Buffered {
+    /// Whether the body is encrypted with the caller's secret key.
+    const IS_ENCRYPTED: bool = false;
+}
+
+impl<T> Buffered for Json<T> {}
+impl<Kind> Buffered for Lines<Kind> {}
+impl<Kind> Buffered for Encrypted<Kind> {
+    const IS_ENCRYPTED: bool = true;
+}
+
+/// A kind of response that has a typed value.
+pub trait Decode: Buffered {
+    /// What the caller receives.
+    type Value: 'static;
+
+    /// Parses the plaintext of the body. Returns `None` if it is malformed.
+    fn decode(body: Bytes) -> Option<Self::Value>;
+}
+
+impl<T: DeserializeOwned + 'static> Decode for Json<T> {
+    type Value = T;
+
+    fn decode(body: Bytes) -> Option<T> {
+        serde_json::from_slice(&body).ok()
+    }
+}
+
+impl<Kind: Decode<Value: Default>> Decode for Encrypted<Kind> {
+    type Value = Kind::Value;
+
+    fn decode(body: Bytes) -> Option<Kind::Value> {
+        if body.is_empty() {
+            Some(Default::default())
+        } else {
+            Kind::decode(body)
+        }
+    }
+}
+
+impl<A, B> Buffered for Either<A, B> {}
+impl<A, B> Decode for Either<A, B> {
+    type Value = Value;
+
+    fn decode(body: Bytes) -> Option<Value> {
+        serde_json::from_slice(&body).ok()
+    }
+}
+
+macro_rules! raw_requests {
+    ($value:ty: $($kind:ty),+) => {$(
+        impl Encode for $kind {
+            type Value = $value;
+
+            fn encode(value: &$value) -> Vec<u8> {
+                value.into()
+            }
+        }
+    )+};
+}
+raw_requests!(str: Form, Text, Xml, Yaml);
+raw_requests!([u8]: Binary, Zip);
+
+macro_rules! raw_responses {
+    ($value:ty, $decode:expr, $($kind:ty),+) => {$(
+        impl Buffered for $kind {}
+        impl Decode for $kind {
+            type Value = $value;
+
+            fn decode(body: Bytes) -> Option<$value> {
+                let decode: fn(Bytes) -> Option<$value> = $decode;
+                decode(body)
+            }
+        }
+    )+};
+}
+raw_responses!((), |_| Some(()), Empty, NoContent);
+raw_responses!(
+    String,
+    |body| String::from_utf8(body.into()).ok(),
+    Text,
+    Yaml
+);
+raw_responses!(Bytes, Some, Binary, Zip);
+
+#[cfg(test)]
+mod tests {
+    use admin_types::routes::{GetUser, Heal, ProbeMasterKey};
+
+    use super::*;
+
+    fn target(request: &impl Request) -> String {
+        let request = to_api_request(request).unwrap();
+        format!(
+            "{} {}?{}",
+            request.method,
+            request.path(true),
+            request.query
+        )
+    }
+
+    #[test]
+    fn encodes_path_and_query_once() {
+        let access_key = "a+b c".to_owned();
+        assert_eq!(
+            target(&GetUser { access_key }),
+            "GET /minio/admin/v3/user-info?accessKey=a%2Bb%20c"
+        );
+        let heal = Heal {
+            scope: "b/a b/{scope}".to_owned(),
+            force_start: true,
+            ..Heal::default()
+        };
+        assert_eq!(
+            target(&heal),
+            "POST /minio/admin/v3/heal/b/a%20b/%7Bscope%7D?forceStart=true"
+        );
+        assert_eq!(
+            target(&ProbeMasterKey::default()),
+            "GET /minio/kms/v1/key/status?"
+        );
+    }
+
+    #[test]
+    fn only_an_encrypted_document_may_be_empty() {
+        type Names = Json<Vec<String>>;
+        assert_eq!(Names::decode(Bytes::new()), None);
+        assert_eq!(<Encrypted<Names>>::decode(Bytes::new()), Some(Vec::new()));
+        assert_eq!(<Encrypted<Names>>::decode("<html>".into()), None);
+    }
+}
