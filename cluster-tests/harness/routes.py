@@ -1,5 +1,10 @@
 """The S3 and admin API routes, with the permissions that they require."""
 
+import json
+import re
+from collections.abc import Iterator
+from typing import Any
+
 from harness import ROOT
 
 # The query of a request whose response streams until the client disconnects.
@@ -88,214 +93,107 @@ S3 = [
     ("AbortMultipartUpload", "DELETE", "/B/up", "uploadId=none", "AbortMultipartUpload"),
 ]
 
-# Admin routes: method, path, query and actions as above. Destructive requests have arguments that
-# fail after authorization. A lower-case word before the actions changes who may call the route:
+# Admin requests follow from the OpenAPI document: each operation is called with its required
+# parameters, and needs one of its `x-actions`. The two tables below hold the exceptions.
+
+# Queries that make a request valid, harmless or short.
+ADMIN_QUERIES = {
+    "POST heal/{scope}": "clientToken=none",
+    "POST parity/apply": "dry-run=true",
+    "GET rate-limit": "user=none",
+    "PUT rate-limits": "user=none",
+    "DELETE rate-limits": "user=none",
+    "GET get-config-kv": "key=api",
+    "DELETE clear-config-history-kv": "restoreId=1",
+    "PUT restore-config-history-kv": "restoreId=1",
+    "GET idp/ldap/list-access-keys": "userDN=nobody",
+    "POST idp/openid/rebind": "configName=none&users=keep",
+    "POST kms/v1/key/rotate": "key-id=none",
+    "POST update": "updateURL=&type=2",
+    "GET trace": "s3=true",
+    "GET log": "node=none",
+    "GET metrics": "n=1",
+    "POST speedtest": "size=1&concurrent=1&duration=100ms",
+    "POST speedtest/object": "size=1&concurrent=1&duration=100ms",
+    "POST speedtest/drive": "filesize=1",
+    "POST speedtest/net": "duration=100ms",
+    "POST profile": "profilerType=cpu&duration=100ms",
+}
+# The operations whose permission depends on the request or the caller: queries, and actions as for
+# S3. A lower-case word before the actions changes who may call the route:
 # - `own`: a self-service route, allowed unless a policy denies it.
 # - `person`: denied to STS sessions even if their policy allows the action.
 # - `root`: for root only.
 # - `any`: for every authenticated caller, even if a policy denies the action.
 # - `link`: only for the credential of a share link.
 # - `primary`: only for the credential that a standby has issued to its primary.
-ADMIN = [
-    ("PUT", "add-user", "accessKey=somebody", "CreateUser"),
-    ("POST", "check-secret-keys", "", "CreateUser"),
-    ("DELETE", "remove-user", "accessKey=nobody", "DeleteUser"),
-    ("GET", "list-users", "", "ListUsers"),
-    ("GET", "user-info", "accessKey=nobody", "GetUser"),
-    ("PUT", "set-user-status", "accessKey=nobody&status=enabled", "person EnableUser"),
-    ("PUT", "set-user-status", "accessKey=nobody&status=disabled", "DisableUser"),
-    ("PUT", "add-canned-policy", "name=wrong", "CreatePolicy"),
-    ("DELETE", "remove-canned-policy", "name=none", "person DeletePolicy"),
-    ("GET", "list-canned-policies", "", "ListUserPolicies"),
-    ("GET", "info-canned-policy", "name=readonly", "GetPolicy"),
-    ("PUT", "set-user-or-group-policy", "userOrGroup=nobody&policyName=readonly", "person AttachUserOrGroupPolicy"),
-    ("POST", "idp/builtin/policy/attach", "", "UpdatePolicyAssociation AttachUserOrGroupPolicy"),
-    ("POST", "idp/builtin/policy/detach", "", "UpdatePolicyAssociation AttachUserOrGroupPolicy"),
-    ("GET", "idp/builtin/policy-entities", "", "ListGroups ListUsers ListUserPolicies"),
-    ("POST", "idp/ldap/policy/attach", "", "UpdatePolicyAssociation AttachUserOrGroupPolicy"),
-    ("POST", "idp/ldap/policy/detach", "", "UpdatePolicyAssociation AttachUserOrGroupPolicy"),
-    ("GET", "idp/ldap/policy-entities", "", "ListGroups ListUsers ListUserPolicies"),
-    ("GET", "idp/ldap/list-access-keys", "userDN=nobody", "ListServiceAccounts"),
-    ("GET", "idp/ldap/list-access-keys-bulk", "all=true", "ListUsers +ListServiceAccounts"),
-    ("PUT", "idp/ldap/add-service-account", "", "own CreateServiceAccount"),
-    ("PUT", "update-group-members", "", "AddUserToGroup RemoveUserFromGroup"),
-    ("GET", "group", "group=none", "GetGroup"),
-    ("GET", "groups", "", "ListGroups"),
-    ("PUT", "set-group-status", "group=none&status=enabled", "person EnableGroup"),
-    ("PUT", "set-group-status", "group=none&status=disabled", "DisableGroup"),
-    ("PUT", "add-service-account", "", "own CreateServiceAccount"),
-    ("POST", "update-service-account", "accessKey=none", "UpdateServiceAccount"),
-    ("DELETE", "delete-service-account", "accessKey=none", "RemoveServiceAccount"),
-    ("GET", "info-service-account", "accessKey=none", "ListServiceAccounts"),
-    ("GET", "info-access-key", "accessKey=none", "ListServiceAccounts"),
-    ("GET", "list-service-accounts", "", "own ListServiceAccounts"),
-    ("GET", "list-service-accounts", "user=nobody", "ListServiceAccounts"),
-    ("GET", "list-access-keys-bulk", "all=true", "ListUsers +ListServiceAccounts"),
-    ("GET", "list-access-keys-bulk", "users=nobody", "ListServiceAccounts"),
-    ("POST", "revoke-tokens/builtin", "fullRevoke=true&user=nobody", "RemoveServiceAccount"),
-    ("POST", "revoke-tokens/builtin", "tokenRevokeType=any&user=nobody", "RemoveServiceAccount"),
-    ("GET", "temporary-account-info", "accessKey=none", "ListTemporaryAccounts"),
-    ("GET", "idp/openid/list-access-keys-bulk", "all=true", "ListUsers +ListServiceAccounts"),
-    ("POST", "idp/openid/rebind", "configName=none&users=keep", "ConfigUpdate"),
-    ("GET", "whoami", "", "any GetUser"),
-    ("POST", "access/check", "", "any GetUser"),
-    ("GET", "access/actions", "", "any GetUser"),
-    ("GET", "access/hints", "", "any GetUser"),
-    ("POST", "access/explain", "", "any GetUser"),
-    ("POST", "validate-policy", "", "any GetUser"),
-    ("GET", "access/bucket", "bucket=none", "ListUsers +GetUser +GetPolicy"),
-    ("POST", "bulk-jobs", "", "any GetUser"),
-    ("POST", "bulk-jobs/preview", "", "any GetUser"),
-    ("GET", "bulk-jobs", "", "any GetUser"),
-    ("GET", "bulk-jobs", "all=true", "ListBatchJobs"),
-    ("GET", "bulk-jobs/status", "id=0", "any GetUser"),
-    ("POST", "bulk-jobs/cancel", "id=0", "any GetUser"),
-    ("POST", "bulk-jobs/resume", "id=0", "any GetUser"),
-    ("POST", "share-links", "", "own CreateServiceAccount"),
-    ("GET", "share-links", "", "own ListServiceAccounts"),
-    ("GET", "share-links", "user=nobody", "ListServiceAccounts"),
-    ("GET", "share-links", "all=true", "ListUsers +ListServiceAccounts"),
-    ("DELETE", "share-links", "id=none", "RemoveServiceAccount"),
-    ("GET", "share-links/self", "", "link ListServiceAccounts"),
-    ("GET", "advisor", "", "ServerInfo"),
-    ("GET", "fault-tolerance", "", "ServerInfo"),
-    ("GET", "fault-tolerance", "bucket=none&key=none", "InspectData +ServerInfo"),
-    ("GET", "metrics-history", "", "ServerInfo Prometheus"),
-    ("GET", "top/users", "", "ServerInfo ConfigUpdate"),
-    ("GET", "top/buckets", "", "ServerInfo ConfigUpdate"),
-    ("GET", "jobs", "", "Heal"),
-    ("POST", "jobs", "", "ConfigUpdate"),
-    ("GET", "rate-limits", "", "ServerInfo ConfigUpdate"),
-    ("GET", "rate-limit", "user=none", "ConfigUpdate"),
-    ("PUT", "rate-limits", "user=none", "ConfigUpdate"),
-    ("DELETE", "rate-limits", "user=none", "ConfigUpdate"),
-    ("PUT", "rotate-root", "", "root CreateUser"),
-    ("POST", "node-ca/rotate", "", "root ConfigUpdate"),
-    ("GET", "node-ca/status", "", "ServerInfo"),
-    ("POST", "secret/rotate", "", "root ConfigUpdate"),
-    ("GET", "secret/status", "", "ServerInfo"),
-    ("GET", "standby/status", "", "ServerInfo"),
-    ("PUT", "standby/add", "", "root ConfigUpdate"),
-    ("PUT", "standby/discard", "", "root ConfigUpdate"),
-    ("PUT", "standby/follow", "", "root ConfigUpdate"),
-    ("PUT", "standby/progress", "", "primary ConfigUpdate"),
-    ("PUT", "standby/promote", "", "ConfigUpdate"),
-    ("PUT", "standby/remove", "", "ConfigUpdate"),
-    ("PUT", "standby/retry", "", "ConfigUpdate"),
-    ("GET", "accountinfo", "", "own s3:ListAllMyBuckets"),
-    ("GET", "info", "", "ServerInfo"),
-    ("GET", "storageinfo", "", "StorageInfo"),
-    ("GET", "datausageinfo", "", "DataUsageInfo"),
-    ("GET", "export-iam", "", "person ExportIAM"),
-    ("PUT", "import-iam", "", "ImportIAM"),
-    ("PUT", "import-iam-v2", "", "ImportIAM"),
-    ("GET", "export-bucket-metadata", "", "ExportBucketMetadata"),
-    ("PUT", "import-bucket-metadata", "", "ImportBucketMetadata"),
-    ("POST", "lifecycle/dry-run", "bucket=none", "s3:PutLifecycleConfiguration +s3:ListBucketVersions"),
-    ("GET", "events/status", "", "ServerInfo"),
-    ("POST", "events/purge", "arn=none", "ConfigUpdate"),
-    ("POST", "events/retry", "arn=none", "ConfigUpdate"),
-    ("GET", "events/list", "arn=none", "ConfigUpdate"),
-    ("POST", "heal/none", "clientToken=none", "Heal"),
-    ("GET", "damage/list", "", "Heal"),
-    ("POST", "damage/revert", "bucket=none&key=none", "Heal"),
-    ("POST", "damage/delete", "bucket=none&key=none", "Heal"),
-    ("POST", "background-heal/status", "", "Heal"),
-    ("POST", "service", "action=restart&dry-run=true", "ServiceRestart"),
-    ("POST", "service", "action=stop&dry-run=true", "ServiceStop"),
-    ("POST", "service", "action=unfreeze&dry-run=true", "ServiceFreeze"),
-    ("GET", "update/status", "", "ServerUpdate ServerInfo ServiceRestart"),
-    ("POST", "update", "updateURL=&type=2", "ServerUpdate"),
-    ("POST", "update/start", "", "ServerUpdate"),
-    ("POST", "update/rollback", "", "ServerUpdate"),
-    ("POST", "update/pause", "", "ServerUpdate"),
-    ("POST", "update/resume", "", "ServerUpdate"),
-    ("POST", "update/cancel", "", "ServerUpdate"),
-    ("POST", "update/finalize", "", "ServerUpdate"),
-    ("POST", "node/drain", "node=none", "ServiceRestart"),
-    ("POST", "node/undrain", "node=none", "ServiceRestart"),
-    ("GET", "top/locks", "", "TopLocksInfo"),
-    ("GET", "layout/status", "", "ServerInfo Decommission"),
-    ("POST", "layout/add", "", "root Decommission"),
-    ("POST", "layout/plan", "", "Decommission"),
-    ("POST", "layout/apply", "", "Decommission"),
-    ("POST", "layout/cancel", "", "Decommission"),
-    ("POST", "layout/remove", "", "Decommission"),
-    ("GET", "import/status", "", "ConfigUpdate"),
-    ("POST", "import/accept", "list=0", "ConfigUpdate"),
-    ("POST", "import/repeat", "", "ConfigUpdate"),
-    ("POST", "import/free", "", "ConfigUpdate"),
-    ("GET", "parity/status", "", "ServerInfo ConfigUpdate"),
-    ("POST", "parity/apply", "dry-run=true", "ConfigUpdate"),
-    ("GET", "pools/list", "", "ServerInfo Decommission"),
-    ("GET", "pools/status", "pool=none", "ServerInfo Decommission"),
-    ("POST", "pools/decommission", "pool=none", "Decommission"),
-    ("POST", "pools/cancel", "pool=none", "Decommission"),
-    ("POST", "rebalance/stop", "", "Rebalance"),
-    ("POST", "rebalance/start", "", "Rebalance"),
-    ("GET", "rebalance/status", "", "Rebalance"),
-    ("GET", "kms/v1/status", "", "kms:Status"),
-    ("GET", "kms/v1/metrics", "", "kms:Metrics"),
-    ("GET", "kms/v1/apis", "", "kms:API"),
-    ("GET", "kms/v1/version", "", "kms:Version"),
-    ("GET", "kms/v1/key/list", "", "kms:ListKeys"),
-    ("POST", "kms/v1/key/create", "", "kms:CreateKey"),
-    ("POST", "kms/v1/key/rotate", "key-id=none", "kms:RotateKey"),
-    ("GET", "kms/v1/key/status", "", "kms:KeyStatus"),
-    ("POST", "kms/status", "", "KMSKeyStatus"),
-    ("POST", "kms/key/create", "", "KMSCreateKey"),
-    ("GET", "kms/key/status", "", "KMSKeyStatus"),
-    ("POST", "kms/rewrap", "", "StartBatchJob"),
-    ("POST", "start-job", "", "StartBatchJob"),
-    ("GET", "list-jobs", "", "ListBatchJobs"),
-    ("GET", "status-job", "jobId=none", "ListBatchJobs"),
-    ("GET", "describe-job", "jobId=none", "DescribeBatchJob"),
-    ("DELETE", "cancel-job", "id=none", "CancelBatchJob"),
-    ("GET", "get-config-kv", "key=api", "ConfigUpdate"),
-    ("PUT", "set-config-kv", "", "ConfigUpdate"),
-    ("POST", "validate-config-kv", "", "ConfigUpdate"),
-    ("DELETE", "del-config-kv", "", "ConfigUpdate"),
-    ("GET", "help-config-kv", "", "ConfigUpdate"),
-    ("GET", "list-config-history-kv", "", "ConfigUpdate"),
-    ("DELETE", "clear-config-history-kv", "restoreId=1", "ConfigUpdate"),
-    ("PUT", "restore-config-history-kv", "restoreId=1", "ConfigUpdate"),
-    ("GET", "config", "", "ConfigUpdate"),
-    ("PUT", "config", "", "ConfigUpdate"),
-    ("GET", "idp-config/openid", "", "ConfigUpdate"),
-    ("GET", "idp-config/openid/none", "", "ConfigUpdate"),
-    ("PUT", "idp-config/openid/none", "", "ConfigUpdate"),
-    ("POST", "idp-config/openid/none", "", "ConfigUpdate"),
-    ("DELETE", "idp-config/openid/none", "", "ConfigUpdate"),
-    ("GET", "get-bucket-quota", "bucket=none", "GetBucketQuota"),
-    ("PUT", "set-bucket-quota", "bucket=none", "SetBucketQuota"),
-    ("GET", "list-remote-targets", "bucket=none", "GetBucketTarget"),
-    ("PUT", "set-remote-target", "bucket=none", "SetBucketTarget"),
-    ("DELETE", "remove-remote-target", "bucket=none&arn=none", "SetBucketTarget"),
-    ("POST", "replication/diff", "bucket=none", "ReplicationDiff"),
-    ("GET", "replication/mrf", "bucket=none", "ReplicationDiff"),
-    ("GET", "tier", "", "ListTier"),
-    ("GET", "tier-stats", "", "ListTier"),
-    ("GET", "site-replication/info", "", "SiteReplicationInfo"),
-    ("GET", "site-replication/status", "", "SiteReplicationInfo"),
-    ("GET", "site-replication/metainfo", "", "SiteReplicationInfo"),
-    ("POST", "force-unlock", "paths=none", "ForceUnlock"),
-    ("GET", "trace", "s3=true", "ServerTrace"),
-    ("GET", "log", "node=none", "ConsoleLog"),
-    ("GET", "metrics", "n=1", "ServerInfo"),
-    ("GET", "healthinfo", "", "OBDInfo"),
-    ("GET", "obdinfo", "", "OBDInfo"),
-    ("POST", "speedtest", "size=1&concurrent=1&duration=100ms", "OBDInfo"),
-    ("POST", "speedtest/object", "size=1&concurrent=1&duration=100ms", "OBDInfo"),
-    ("POST", "speedtest/drive", "filesize=1", "OBDInfo"),
-    ("POST", "speedtest/net", "duration=100ms", "OBDInfo"),
-    ("POST", "profile", "profilerType=cpu&duration=100ms", "Profiling"),
-    ("POST", "profiling/start", "", "Profiling"),
-    ("GET", "profiling/download", "", "Profiling"),
-    ("POST", "speedtest/client/devnull", "", "BandwidthMonitor"),
-    ("POST", "speedtest/client/devnull/extratime", "", "BandwidthMonitor"),
-    ("GET", "inspect-data", "volume=none&file=none", "InspectData"),
-    ("POST", "inspect-data", "", "InspectData"),
-]
+ADMIN_CASES = {
+    "PUT set-user-status": {
+        "accessKey=nobody&status=enabled": "person EnableUser",
+        "accessKey=nobody&status=disabled": "DisableUser",
+    },
+    "PUT set-group-status": {
+        "group=none&status=enabled": "person EnableGroup",
+        "group=none&status=disabled": "DisableGroup",
+    },
+    "DELETE remove-canned-policy": {"name=none": "person DeletePolicy"},
+    "PUT set-user-or-group-policy": {"userOrGroup=nobody&policyName=readonly": "person AttachUserOrGroupPolicy"},
+    "GET export-iam": {"": "person ExportIAM"},
+    "GET accountinfo": {"": "own s3:ListAllMyBuckets"},
+    "PUT add-service-account": {"": "own CreateServiceAccount"},
+    "PUT idp/ldap/add-service-account": {"": "own CreateServiceAccount"},
+    "GET list-service-accounts": {"": "own ListServiceAccounts", "user=nobody": "ListServiceAccounts"},
+    "GET list-access-keys-bulk": {"all=true": "ListUsers +ListServiceAccounts", "users=nobody": "ListServiceAccounts"},
+    "GET idp/ldap/list-access-keys-bulk": {"all=true": "ListUsers +ListServiceAccounts"},
+    "GET idp/openid/list-access-keys-bulk": {"all=true": "ListUsers +ListServiceAccounts"},
+    "POST revoke-tokens/{realm}": {
+        "fullRevoke=true&user=nobody": "RemoveServiceAccount",
+        "tokenRevokeType=any&user=nobody": "RemoveServiceAccount",
+    },
+    "GET access/bucket": {"bucket=none": "ListUsers +GetUser +GetPolicy"},
+    "GET bulk-jobs": {"": "any GetUser", "all=true": "ListBatchJobs"},
+    "POST share-links": {"": "own CreateServiceAccount"},
+    "GET share-links": {
+        "": "own ListServiceAccounts",
+        "user=nobody": "ListServiceAccounts",
+        "all=true": "ListUsers +ListServiceAccounts",
+    },
+    "GET share-links/self": {"": "link ListServiceAccounts"},
+    "PUT standby/progress": {"": "primary ConfigUpdate"},
+    "GET fault-tolerance": {"": "ServerInfo", "bucket=none&key=none": "InspectData +ServerInfo"},
+    "POST lifecycle/dry-run": {"bucket=none": "s3:PutLifecycleConfiguration +s3:ListBucketVersions"},
+    "POST service": {
+        "action=restart&dry-run=true": "ServiceRestart",
+        "action=stop&dry-run=true": "ServiceStop",
+        "action=unfreeze&dry-run=true": "ServiceFreeze",
+    },
+}
+# The operations of the OpenAPI document, by method and route.
+ADMIN_OPERATIONS: dict[str, Any] = {
+    f"{method.upper()} {re.sub('^/minio/(admin/v3/)?', '', path)}": operation
+    for path, item in json.loads((ROOT / "docs/reference/openapi.json").read_text())["paths"].items()
+    for method, operation in item.items()
+}
+
+
+def admin_requests(name: str, operation: Any) -> Iterator[tuple[str, str, str, str]]:
+    """Yields the method, path, query and actions of the requests that test one operation."""
+    method, route = name.split()
+    # Nothing has the name `none`, so destructive requests fail after authorization.
+    required = [it for it in operation.get("parameters", []) if it["required"]]
+    values = {it["name"]: it["schema"].get("enum", ["none"]) for it in required}
+    first = {key: choices[0] for key, choices in values.items()}
+    query = "&".join(f"{it['name']}={first[it['name']]}" for it in required if it["in"] == "query")
+    is_for_root = "Only for root" in operation.get("description", "")
+    actions = " ".join(action.removeprefix("admin:") for action in operation["x-actions"])
+    actions = "root ConfigUpdate" if is_for_root else actions or "any GetUser"
+    cases = ADMIN_CASES.get(name, {ADMIN_QUERIES.get(name, query): actions})
+    for realm in values.get("realm", [""]):
+        for case in cases.items():
+            yield method, route.format_map({**first, "realm": realm}), *case
+
+
+ADMIN = [request for item in ADMIN_OPERATIONS.items() for request in admin_requests(*item)]
 
 
 def source(path):

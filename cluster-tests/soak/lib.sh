@@ -178,8 +178,8 @@ check_nonces() {
 # Go programs (MinIO, mc, s5cmd, Pebble) ignore libfaketime, so their tests are not included.
 test_five_years_ahead() {
     require 'command -v faketime' faketime
-    local crates=(admin-api admin-types auth cli http-client iam kms lifecycle migrate rpc s3-api
-        s3-client s3-types node-drives node-join server-node server-config server-http)
+    local crates=(admin admin-types auth cli http-client iam kms lifecycle migrate rpc s3-api
+        s3-client s3-types node-drives node-join server-node server-config server-http sts)
     local clock=(LD_PRELOAD="$(echo /usr/lib/*/faketime/libfaketime.so.1)" FAKETIME=+5y
         FAKETIME_DONT_FAKE_MONOTONIC=1)
     (($(env "${clock[@]}" date +%s) - EPOCHSECONDS > 4 * 365 * 86400)) || fail "libfaketime has no effect"

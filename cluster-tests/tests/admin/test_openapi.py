@@ -37,7 +37,7 @@ def find_operation(method, route):
     for key in OPERATIONS:
         if key[0] == method and re.fullmatch(re.sub("{.*?}", "[^/]+", key[1]), full_path(route)):
             return key
-    pytest.fail(f"add {method} {route} to admin-types/openapi/routes.rs, and run scripts/openapi")
+    pytest.fail(f"add {method} {route} to admin-types/routes/table.rs, and run scripts/openapi")
 
 
 def validate(document, schema):
@@ -107,7 +107,7 @@ def test_document_is_valid_openapi():
 
 @pytest.mark.text
 def test_document_has_the_routes_and_actions_of_the_router():
-    """`test_authorization.py` compares ADMIN with the router."""
+    """The hand-written cases in ADMIN agree with it. `test_authorization.py` compares ADMIN with a server."""
     expected = {}
     for method, route, _, actions in ADMIN:
         words = actions.replace("+", "").split()

@@ -4,10 +4,10 @@ import http.client
 import json
 import re
 
-from harness import PASSWORD, ROOT, SECRET, USER, Server, assert_equal, assert_error, sign
+from harness import PASSWORD, SECRET, USER, Server, assert_equal, assert_error, sign
 from harness.headers import response_headers
 from harness.iam import admin, new_service_account, new_user
-from harness.routes import ADMIN, LISTEN, S3, source
+from harness.routes import ADMIN, ADMIN_CASES, ADMIN_OPERATIONS, ADMIN_QUERIES, LISTEN, S3, source
 from harness.sts import ROLE, assume, sts_client
 
 # These responses stream until the client disconnects.
@@ -18,20 +18,12 @@ DOCUMENTS = {"DeleteObjects": b"<Delete><Object><Key>gone</Key></Object></Delete
 
 
 def test_route_tables_cover_every_route():
-    """A new route must declare its permissions in `harness/routes.py`."""
+    """A new S3 operation must declare its permissions in `harness/routes.py`."""
     names = re.findall(r"^    (?:service|bucket|object) (\w+)\(", source("common/s3-types/op.rs"), re.M)
     # PostObject is signed in the form and authorized as PutObject; see test_post_object.py.
     assert_equal(set(names) - {"PostObject"}, {row[0] for row in S3}, "S3 operations in the route table")
-    sources = [source(path) for path in sorted((ROOT / "src/api/admin-api").rglob("*.rs")) if path.name != "tests.rs"]
-    arms = re.findall(r'\("(GET|PUT|POST|DELETE|HEAD)", "([^"]+(?:" \| "[^"]+)*)"\)', "".join(sources))
-    served = [(method, path) for method, paths in arms for path in paths.split('" | "')]
-    # These routes have path parameters.
-    served += [("POST", "heal/none"), ("POST", "revoke-tokens/builtin"), ("GET", "idp-config/openid")]
-    served += [("POST", "rebind")]
-    served += [(method, "idp-config/openid/none") for method in ("GET", "PUT", "POST", "DELETE")]
-    # The router matches these without the identity provider prefix.
-    rows = {(method, re.sub("^idp/(builtin|ldap|openid)/", "", path)) for method, path, *_ in ADMIN}
-    assert_equal(sorted(set(served) ^ rows), [], "routes without a row, and rows without a route")
+    # The router and the OpenAPI document come from one table, so only the exceptions can be stale.
+    assert_equal(sorted({*ADMIN_QUERIES, *ADMIN_CASES} - set(ADMIN_OPERATIONS)), [], "rows without a route")
 
 
 class Identities:
