@@ -31,8 +31,11 @@ struct Outbound {
     round_trip: Duration,
     /// Whether a later probe has failed.
     has_failed: bool,
-    /// One bit for each of the last responses of this process, set if it was late.
+    /// One bit for each of the last responses of this process, set if it was late. A lost packet
+    /// counts too, because TCP often resends it before a probe is late.
     late: u32,
+    /// See [`RaftTransport::lost_packets`](crate::RaftTransport::lost_packets).
+    lost_packets: u32,
 }
 
 /// An uninterrupted series of probes from one process.
@@ -59,15 +62,24 @@ pub(crate) struct Links {
 }
 
 impl Links {
-    pub(crate) fn record_response(&mut self, node: u64, response: ProbeResponse, sent_at: Instant) {
+    pub(crate) fn record_response(
+        &mut self,
+        node: u64,
+        response: ProbeResponse,
+        sent_at: Instant,
+        lost_packets: u32,
+    ) {
         self.contact.record(node, response, sent_at);
         let previous = self
             .outbound
             .get(&node)
             .filter(|link| link.response.process == response.process);
-        let is_late = sent_at.elapsed() >= LATE_ROUND_TRIP;
+        let is_late = |link: &Outbound| {
+            sent_at.elapsed() >= LATE_ROUND_TRIP || lost_packets > link.lost_packets
+        };
         let link = Outbound {
-            late: previous.map_or(0, |link| link.late << 1 | u32::from(is_late)),
+            late: previous.map_or(0, |link| link.late << 1 | u32::from(is_late(link))),
+            lost_packets,
             response,
             received_at: Instant::now(),
             round_trip: sent_at.elapsed(),
@@ -203,7 +215,7 @@ mod tests {
         let mut links = Links::default();
         for _ in 0..4 {
             for (node, response) in (2..).zip(responses) {
-                links.record_response(node, *response, Instant::now());
+                links.record_response(node, *response, Instant::now(), 0);
             }
             links.evaluate(1, &vec![(1..=4).map(MemberId).collect()], Duration::ZERO);
             advance(SECOND).await;
@@ -248,6 +260,29 @@ mod tests {
             !links.record_request(2, 8),
             "this node may have been paused"
         );
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn peer_that_keeps_losing_packets_is_slow_although_its_probes_are_prompt() {
+        let mut links = Links::default();
+        let mut probe = |lost_packets: [u32; 2]| {
+            for (node, lost) in (2..).zip(lost_packets) {
+                links.record_response(node, healthy(), Instant::now(), lost);
+            }
+            [2, 3].map(|node| links.is_slow(node))
+        };
+        // Node 3 loses one burst, and then reconnects.
+        for lost_packets in [[0, 0], [1, 40], [2, 0]] {
+            assert_eq!(probe(lost_packets), [false, false]);
+        }
+        for lost in 3..6 {
+            probe([lost, 0]);
+        }
+        assert_eq!(probe([6, 0]), [true, false]);
+        for _ in 0..30 {
+            probe([6, 0]);
+        }
+        assert_eq!(probe([6, 0]), [false, false]);
     }
 
     #[tokio::test(start_paused = true)]

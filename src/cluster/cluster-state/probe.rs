@@ -24,7 +24,6 @@ pub(crate) async fn probe_loop(cluster_state: Weak<ClusterState>, peer: u64) {
         let responded = cluster_state.probe(peer).await;
         cluster_state.evaluate_links();
         drop(cluster_state);
-        // Not a shared tick: gossip right after a lost probe lets TCP resend it before it is late.
         let delay = if responded {
             PROBE_INTERVAL
         } else {
@@ -51,7 +50,10 @@ impl ClusterState {
             let cluster = response.cluster_time_ms.map(Timestamp::from_millis);
             self.time.observe(peer, wall, cluster, Instant::now());
         }
-        self.links.lock().record_response(peer, response, sent_at);
+        let lost_packets = self.raw_transport.lost_packets(peer);
+        self.links
+            .lock()
+            .record_response(peer, response, sent_at, lost_packets);
         true
     }
 

@@ -52,6 +52,11 @@ pub trait RaftTransport: Send + Sync + 'static {
     /// Sends a request to node `to`, which must pass it to
     /// [`ClusterState::handle_request`](crate::ClusterState::handle_request).
     fn call(&self, to: u64, request: Request, time_limit: Duration) -> TransportFuture;
+
+    /// Returns a count that rises whenever a packet to the node is lost, if the transport has one.
+    fn lost_packets(&self, _to: u64) -> u32 {
+        0
+    }
 }
 
 /// The reason why a request got no response.

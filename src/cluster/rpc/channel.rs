@@ -5,8 +5,8 @@ use std::future::Future;
 use std::net::{Shutdown, SocketAddr};
 use std::os::fd::AsFd;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Weak};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
@@ -27,6 +27,7 @@ use tonic::body::Body;
 
 use crate::credentials::Credentials;
 use crate::mismatch::MismatchLogger;
+use crate::packet_loss::lost_packets;
 use crate::protocol;
 use crate::resolver::Resolver;
 use crate::socket::{buffered_socket, enlarge_write_buffer};
@@ -92,7 +93,7 @@ pub(crate) struct Endpoint {
 #[derive(Clone)]
 enum State {
     Connecting,
-    Up(SendRequest<Body>),
+    Up(SendRequest<Body>, Weak<std::net::TcpStream>),
     Down(Arc<str>),
 }
 
@@ -131,7 +132,15 @@ impl Channel {
 
     /// Whether there is a connection now.
     pub(crate) fn is_up(&self) -> bool {
-        matches!(&*self.state.borrow(), State::Up(sender) if !sender.is_closed())
+        matches!(&*self.state.borrow(), State::Up(sender, _) if !sender.is_closed())
+    }
+
+    /// Returns how many outgoing packets the current connection has lost.
+    pub(crate) fn lost_packets(&self) -> u32 {
+        let State::Up(_, socket) = &*self.state.borrow() else {
+            return 0;
+        };
+        socket.upgrade().map_or(0, |socket| lost_packets(&socket))
     }
 
     /// Whether the peer is connected although its name does not resolve.
@@ -164,7 +173,7 @@ impl Channel {
         async move {
             let resolved = state.wait_for(|state| !matches!(state, State::Connecting));
             match resolved.await.as_deref() {
-                Ok(State::Up(sender)) => Ok(Connection {
+                Ok(State::Up(sender, _)) => Ok(Connection {
                     sender: sender.clone(),
                     _channel: None,
                 }),
@@ -207,9 +216,9 @@ async fn reconnect_loop(
             connect(&endpoint, addresses, class).await
         };
         let reason = match timeout(CONNECT_TIMEOUT, attempt).await {
-            Ok(Ok((sender, connection))) => {
+            Ok(Ok((up, connection))) => {
                 tracing::debug!(address = endpoint.address, ?class, "connected");
-                state.send_replace(State::Up(sender));
+                state.send_replace(up);
                 backoff.reset();
                 let connected_at = Instant::now();
                 let retry_lookup = async {
@@ -253,14 +262,14 @@ async fn reconnect_loop(
     }
 }
 
-/// Returns a sender, and a future that completes when the connection ends.
+/// Returns the state of a new connection, and a future that completes when it ends.
 async fn connect(
     endpoint: &Endpoint,
     addresses: &[SocketAddr],
     class: TrafficClass,
 ) -> Result<
     (
-        SendRequest<Body>,
+        State,
         impl Future<Output = hyper::Result<()>> + Send + use<>,
     ),
     Box<dyn StdError + Send + Sync>,
@@ -268,7 +277,9 @@ async fn connect(
     let stream = TcpStream::connect(addresses).await?;
     stream.set_nodelay(true)?;
     // Dropping hyper's connection would leave the socket open for as long as any stream is.
-    let closer = std::net::TcpStream::from(stream.as_fd().try_clone_to_owned()?);
+    let closer = Arc::new(std::net::TcpStream::from(
+        stream.as_fd().try_clone_to_owned()?,
+    ));
     let mut stream = TlsConnector::from(endpoint.tls.client())
         .connect(endpoint.name.clone(), buffered_socket(stream))
         .await?;
@@ -291,6 +302,7 @@ async fn connect(
         .keep_alive_while_idle(class == TrafficClass::Control)
         .handshake(TokioIo::new(endpoint.traffic.count(stream)))
         .await?;
+    let up = State::Up(sender, Arc::downgrade(&closer));
     let ended = async move {
         tokio::select! {
             ended = connection => ended,
@@ -301,7 +313,7 @@ async fn connect(
             }
         }
     };
-    Ok((sender, ended))
+    Ok((up, ended))
 }
 
 /// The generated gRPC client over one connection.

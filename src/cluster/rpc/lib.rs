@@ -43,6 +43,7 @@ mod mux_client;
 mod mux_server;
 mod node_client;
 mod on_demand;
+mod packet_loss;
 mod pages;
 mod peers;
 mod protocol;

@@ -236,6 +236,12 @@ impl Peers {
         node.is_some_and(|node| node.is_connected() && node.round_trip.lock().is_some())
     }
 
+    /// Returns how many packets to `node` the current control connection has lost.
+    pub fn lost_packets(&self, node: NodeId) -> u32 {
+        self.client(node)
+            .map_or(0, |node| node.control.lost_packets())
+    }
+
     /// Whether a peer is connected at its last address, because its name does not resolve.
     pub fn has_unresolved_names(&self) -> bool {
         self.nodes

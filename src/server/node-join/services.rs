@@ -33,6 +33,10 @@ impl RaftTransport for RaftRpcClient {
             }
         })
     }
+
+    fn lost_packets(&self, to: u64) -> u32 {
+        self.0.lost_packets(NodeId::new(to))
+    }
 }
 
 /// Handles Raft requests from other nodes.

@@ -27,7 +27,8 @@ const BOXED_FUTURE_CRATES: [&str; 7] = [
     "admin",
 ];
 /// The files that may contain `unsafe`. Each must justify it.
-const UNSAFE_FILES: [&str; 6] = [
+const UNSAFE_FILES: [&str; 7] = [
+    "src/cluster/rpc/packet_loss.rs",
     "src/storage/erasure/kernel/x86.rs",
     "src/storage/erasure/md5/x86.rs",
     "src/server/server/allocator.rs",
