@@ -210,6 +210,7 @@ impl S3Client {
 
     /// Returns an equal client with the same connection pool, for a task that outlives this one.
     pub(crate) fn duplicate(&self) -> Self {
+        let regions = Mutex::new(self.regions.lock().clone());
         Self {
             alias: self.alias.clone(),
             client: self.client.clone(),
@@ -220,7 +221,7 @@ impl S3Client {
             token: self.token.clone(),
             virtual_hosted: self.virtual_hosted,
             signers: Mutex::default(),
-            regions: Mutex::new(self.regions.lock().clone()),
+            regions,
             transport: self.transport.clone(),
         }
     }

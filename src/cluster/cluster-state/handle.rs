@@ -552,9 +552,10 @@ impl ClusterState {
     /// that it is applied at most once.
     async fn write_with_retry(&self, command: Command) -> Result<ApplyResult, ProposeError> {
         let unavailable = |error: getrandom::Error| ProposeError::Unavailable(error.to_string());
+        let since = *self.watch_applied().borrow();
         let command = Command::Deduplicated {
             id: getrandom::u64().map_err(unavailable)?,
-            since: *self.watch_applied().borrow(),
+            since,
             command: Box::new(command),
         };
         let direct = async {

@@ -373,8 +373,9 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {
+        let last_purged_log_id = self.log.read().purged;
         Ok(LogState {
-            last_purged_log_id: self.log.read().purged,
+            last_purged_log_id,
             last_log_id: self.last(),
         })
     }

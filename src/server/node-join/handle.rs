@@ -107,6 +107,8 @@ impl StatusPublisher {
             (uptime.as_secs(), None)
         };
         let report = node.as_ref().map(|node| node.report());
+        let applied_index = *self.cluster_state.watch_applied().borrow();
+        let released_drives = self.topology.released_drives.lock().clone();
         self.members.publish(&NodeStatus {
             format_levels: Some(FormatLevel::BASELINE.0..=FormatLevel::NEWEST.0),
             version: release::VERSION.to_owned(),
@@ -117,7 +119,7 @@ impl StatusPublisher {
             uptime_s,
             started_s,
             live_nodes: live.map(|member| member.node.as_u64()).collect(),
-            applied_index: *self.cluster_state.watch_applied().borrow(),
+            applied_index,
             staleness_s: self.cluster_state.staleness().as_secs(),
             faults: node.as_ref().map(|node| node.faults()).unwrap_or_default(),
             missing_shards: report.as_ref().map_or(0, |report| report.missing_shards),
@@ -125,7 +127,7 @@ impl StatusPublisher {
             arguments: serde_json::to_string(&arguments).unwrap_or_default(),
             stored_secret: self.topology.secret_store.generation(),
             pinned_drives: self.topology.pinned_drives(),
-            released_drives: self.topology.released_drives.lock().clone(),
+            released_drives,
             drives: self
                 .topology
                 .local_handles()

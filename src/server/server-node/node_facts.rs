@@ -148,11 +148,12 @@ impl LocalNode {
             let layout = self.layout_report.lock().clone();
             let recent = |name| self.samples.recent_count(name, RECENT_SAMPLES);
             let keys = self.keyring.health();
+            let is_frozen = *self.control.frozen().borrow();
             NodeFacts {
                 version: release::VERSION.to_owned(),
                 recent_requests: recent("requests"),
                 recent_failures: recent("serverErrors").saturating_sub(recent("notImplemented")),
-                is_frozen: *self.control.frozen().borrow(),
+                is_frozen,
                 lacks_read_quorum: health.weakest_set().read.is_none(),
                 write_error: write_error.map(|cause| cause.to_string()),
                 lacks_raft_quorum: health.tolerance.cluster_state.is_none(),

@@ -87,9 +87,10 @@ impl LocalNode {
     }
 
     fn with_current_flags(&self, report: NodeReport) -> NodeReport {
+        let is_frozen = *self.control.frozen().borrow();
         NodeReport {
             lacks_raft_log: self.cluster_state.lacks_drives(),
-            is_frozen: *self.control.frozen().borrow(),
+            is_frozen,
             ..report
         }
     }

@@ -278,10 +278,11 @@ impl JobRunner {
         if !kind.has_controls() {
             return 100.0;
         }
+        let move_percent = self.move_share.lock().percent();
         let budget = budget::Budget {
             controls: self.environment.job_controls(),
             scrub_percent: self.config.current().scrub_duty_percent,
-            move_percent: self.move_share.lock().percent(),
+            move_percent,
             has_clients: self.environment.has_active_clients(),
         };
         budget.speed_percent(kind, |other| {
@@ -306,10 +307,11 @@ impl JobRunner {
             jobs.sort_by_key(|job| job.state);
             let omitted = jobs.len().saturating_sub(REPORTED_JOBS_MAX);
             jobs.truncate(REPORTED_JOBS_MAX);
+            let counters = *group.counters.lock();
             KindStatus {
                 kind,
                 speed_percent: self.speed_percent(kind),
-                counters: *group.counters.lock(),
+                counters,
                 jobs,
                 omitted,
             }

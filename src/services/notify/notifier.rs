@@ -452,8 +452,9 @@ impl Notifier {
             WhenFull::Refuse => "reject",
             WhenFull::Drop => "drop",
         };
+        let arn = name.to_arn(&self.renderer.region.read());
         TargetStatus {
-            arn: name.to_arn(&self.renderer.region.read()),
+            arn,
             kind: name.kind.arn_type().to_owned(),
             id: name.id,
             endpoint: endpoint.unwrap_or_default(),

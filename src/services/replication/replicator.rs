@@ -368,10 +368,11 @@ impl Replicator {
             }
             Some(report)
         };
+        let targets = self.links.lock().values().filter_map(describe).collect();
         NodeReport {
             node: self.services.node.clone(),
             uptime: self.started.elapsed().as_secs(),
-            targets: self.links.lock().values().filter_map(describe).collect(),
+            targets,
             ..NodeReport::default()
         }
     }

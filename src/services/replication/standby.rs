@@ -207,6 +207,7 @@ impl Replicator {
             .leases
             .iter()
             .map(|(slot, epoch)| (slot.number(), epoch.as_u64()));
+        let standby_progress = self.standby_progress.lock().clone();
         NodeReport {
             standby_queue: Some(StandbyQueue {
                 leases: leases.collect(),
@@ -219,7 +220,7 @@ impl Replicator {
                     .find_map(|stats| self.current_error(stats.target))
                     .unwrap_or_default(),
             }),
-            standby_progress: self.standby_progress.lock().clone(),
+            standby_progress,
             ..NodeReport::default()
         }
     }

@@ -32,18 +32,21 @@ impl Updater {
             .map(can_spare)
             .unwrap_or_default();
         let (online_drives, is_healed) = node.health_summary();
+        let is_stopping = *node.draining.borrow();
+        let is_on_trial = *self.process.trial_state.lock() != TrialState::None;
+        let is_caught_up = self.catch_up.lock().check(node, is_healed);
         RolloutReport {
             version: release::VERSION.to_owned(),
             incarnation: self.incarnation,
             is_external: self.is_external(),
-            is_stopping: *node.draining.borrow(),
-            is_on_trial: *self.process.trial_state.lock() != TrialState::None,
+            is_stopping,
+            is_on_trial,
             fallback_reason: self.process.fallback_reason().map(str::to_owned),
             finished_task: result.as_ref().map(|result| result.task),
             task_error: result.and_then(|result| result.error),
             local_drives: self.local_drives(),
             online_drives: online_drives as u64,
-            is_caught_up: self.catch_up.lock().check(node, is_healed),
+            is_caught_up,
             sets_can_spare,
             raft_can_spare,
         }

@@ -311,6 +311,37 @@ fn unboxed_futures(files: &[Source]) -> Vec<String> {
     found
 }
 
+/// Finds lock guards in the fields of a struct literal. Such a guard lives until the end of the
+/// literal, so a later field that takes the same lock deadlocks, even if both only read.
+fn guards_in_literals(files: &[Source]) -> Vec<String> {
+    const LOCKS: [&str; 4] = [".borrow()", ".lock()", ".read()", ".write()"];
+    let is_name = |text: &str| text.chars().all(|c| c.is_ascii_lowercase() || c == '_');
+    let mut found = Vec::new();
+    for file in files.iter().filter(|file| file.path.ends_with(".rs")) {
+        if crate_of(&file.path).is_none() || file.path.contains("tests") {
+            continue;
+        }
+        let code = production(&file.text);
+        let mut field = None;
+        for line in code.lines().map(str::trim) {
+            // A line that starts with a method call continues the one before.
+            if !line.starts_with('.') || line.starts_with("..") {
+                field = line
+                    .split_once(": ")
+                    .map(|(name, _)| name)
+                    .filter(|name| is_name(name));
+            }
+            if let Some(field) = field.filter(|_| LOCKS.iter().any(|lock| line.contains(lock))) {
+                found.push(format!(
+                    "{}: read `{field}` before the struct literal",
+                    file.path
+                ));
+            }
+        }
+    }
+    found
+}
+
 fn statics(files: &[Source]) -> Vec<String> {
     let mut found = Vec::new();
     for file in files.iter().filter(|file| file.path.ends_with(".rs")) {
@@ -490,6 +521,7 @@ fn repository_follows_architecture_rules() {
         impure_names,
         unboxed_futures,
         imports::import_cycles,
+        guards_in_literals,
         statics,
         unsafe_code,
         test_features,
@@ -521,7 +553,12 @@ type Rule = fn(&[Source]) -> Vec<String>;
 type Case = (Rule, &'static str, &'static str);
 
 /// Rules, each with a file that violates it once.
-const VIOLATIONS: [Case; 22] = [
+const VIOLATIONS: [Case; 23] = [
+    (
+        guards_in_literals,
+        "src/storage/store/lib.rs",
+        "Report {\n    usage: self\n        .usage\n        .borrow()\n        .total(),\n}\n",
+    ),
     (
         layer_violations,
         "src/server/server-config/Cargo.toml",

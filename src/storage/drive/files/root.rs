@@ -157,12 +157,13 @@ impl DriveRoot {
     ) -> Result<(), Errno> {
         let root = &self.handles.root;
         let mut identity_file = self.handles.identity_file.lock();
+        let metadata = new_link
+            .cloned()
+            .map(Box::new)
+            .or_else(|| self.metadata.lock().clone());
         let formatted = DriveFormat {
             level: self.level().max(min_level),
-            metadata: new_link
-                .cloned()
-                .map(Box::new)
-                .or_else(|| self.metadata.lock().clone()),
+            metadata,
             ..self.formatted.clone()
         };
         let on_replaced = |file| {
