@@ -8,6 +8,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use metrics_page::{Page, Scope};
 use parking_lot::Mutex;
 use support::next_tick;
 use tokio::sync::watch;
@@ -157,6 +158,15 @@ impl Membership {
     /// Returns the number of messages that were rejected in whole or in part.
     pub fn rejected_messages(&self) -> u64 {
         self.rejected.load(Ordering::Relaxed)
+    }
+
+    /// Writes the number of rejected messages.
+    pub fn write_metrics(&self, page: &mut Page) {
+        if page.covers(&[Scope::Node]) {
+            let rejected = self.rejected_messages();
+            let help = "Gossip messages rejected as malformed, too large or from an unknown node.";
+            page.counter("sarsen_gossip_rejected_total", help, rejected);
+        }
     }
 
     /// Stops gossiping. The local view is frozen, and peers will consider this node dead.

@@ -32,6 +32,7 @@ impl MonitoredNode for LocalNode {
         self.health_view().cluster.write_metrics(page);
         self.self_check().write_metrics(page);
         self.cluster_state.write_metrics(page);
+        self.admin_client.members().write_metrics(page);
         self.store.write_metrics(page, SystemTime::now().into());
         self.iam.guardrails().write_metrics(page);
         self.keyring.write_metrics(page);
@@ -100,11 +101,6 @@ impl LocalNode {
                 "Offline nodes.",
                 offline,
             );
-        }
-        if page.covers(&[Scope::Node]) {
-            let rejected = client.members().rejected_messages();
-            let help = "Gossip messages rejected as malformed, too large or from an unknown node.";
-            page.counter("sarsen_gossip_rejected_total", help, rejected);
         }
         if !self.topology.is_single_node() && page.covers(&[Scope::Cluster, Scope::Node]) {
             client.traffic().write_metrics(page);

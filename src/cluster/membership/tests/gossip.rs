@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use membership::{GossipOutbox, Member, Membership, NodeDriveStatus, NodeStatus};
+use metrics_page::{Endpoint, Page, Scope};
 use parking_lot::Mutex;
 use tokio::time::{Instant, advance, sleep, timeout};
 use types::{NodeId, StartId};
@@ -411,6 +412,10 @@ async fn invalid_messages_are_rejected_and_counted() {
         rejected += 1;
         assert_eq!(members.rejected_messages(), rejected);
     }
+    let mut page = Page::new(Endpoint::V2(Scope::Node), "a:1");
+    members.write_metrics(&mut page);
+    let reported = page.value("sarsen_gossip_rejected_total", &[]);
+    assert_eq!(reported, Some(rejected as f64));
     assert!(!members.has_stopped());
     members.stop();
     tokio::time::sleep(Duration::from_secs(1)).await;
