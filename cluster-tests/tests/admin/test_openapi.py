@@ -16,7 +16,7 @@ from minio.crypto import decrypt, encrypt
 from harness import PASSWORD, ROOT, SECRET, Server, sign
 from harness.iam import statement
 from harness.replication import add_rule, fetch_json, wait_idle
-from harness.routes import ADMIN
+from harness.routes import ADMIN, ADMIN_OPERATIONS
 from harness.sts import assume
 
 TEXT = (ROOT / "docs/reference/openapi.json").read_text()
@@ -115,6 +115,16 @@ def test_document_has_the_routes_and_actions_of_the_router():
         if words[0] not in ("root", "any", "link", "primary"):
             names.update(word if ":" in word else f"admin:{word}" for word in words if not word.islower())
     assert {key: set(operation["x-actions"]) for key, operation in OPERATIONS.items()} == expected
+
+
+@pytest.mark.text
+def test_operations_keep_their_permissions():
+    """The permission tests follow the route table, so they accept any action that it names."""
+    for line in (ROOT / "cluster-tests/fixtures/admin-actions.txt").read_text().splitlines()[1:]:
+        method, route, *actions = line.split()
+        operation = ADMIN_OPERATIONS[f"{method} {route}"]
+        is_for_root = "Only for root" in operation.get("description", "")
+        assert (["root"] if is_for_root else operation["x-actions"]) == actions, line
 
 
 def call_identity_routes(call, bucket):
