@@ -115,12 +115,14 @@ impl Registrar<'_> {
             topology,
             ca,
         } = self.node;
-        let previous_root = cluster_state.logged_state().root;
-        if topology.is_single_node() {
+        let previous_root = if topology.is_single_node() {
             wait_for_own_vote(cluster_state).await?;
+            cluster_state.logged_state().root
         } else {
+            let root = cluster_state.logged_state().root;
             self.join_raft_group(cluster_state).await?;
-        }
+            root
+        };
         let members = &self.network.members;
         let mut registration = Registration {
             publisher: StatusPublisher::new(
@@ -155,7 +157,10 @@ impl Registrar<'_> {
                 Err(error) => return Err(error.into()),
             }
         }
-        update_secret_copies(topology, cluster_state).await;
+        // A read-only cluster node has a failed drive, which must not delay its start.
+        if topology.is_single_node() || !cluster_state.is_read_only() {
+            update_secret_copies(topology, cluster_state).await;
+        }
         self.acceptor.unpresented_root.lock().take();
         Ok(registration)
     }

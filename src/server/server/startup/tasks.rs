@@ -92,8 +92,10 @@ pub(super) fn spawn_data_tasks(
     spawn_key_tasks(started, &node.keyring, &node.jobs, work);
 
     work.spawn("usage of drives", run_full_counts(topology()));
-    let follower = follow_leader(state(), peers(), usage.clone());
-    work.spawn("usage follower", follower);
+    if !node.topology.is_single_node() {
+        let follower = follow_leader(state(), peers(), usage.clone());
+        work.spawn("usage follower", follower);
+    }
     let collector = run_collector(state(), topology(), store(), peers(), usage);
     work.spawn("usage collector", collector);
     work.spawn("stored parity", track_stored_parity(Arc::clone(node)));
