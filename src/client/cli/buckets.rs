@@ -1,9 +1,9 @@
 //! Bucket operations shared by several commands.
 
+use admin_types::routes::GetQuota;
 use http::Method;
-use s3_client::{AdminRequest, ApiRequest, S3Client, child_text};
+use s3_client::{ApiRequest, S3Client, child_text};
 use s3_types::Document;
-use serde_json::Value;
 
 /// Builds a CreateBucket request.
 pub(crate) fn create_request(bucket: &str, region: &str) -> ApiRequest {
@@ -35,9 +35,11 @@ pub(crate) async fn configured_settings(client: &S3Client, bucket: &str) -> Vec<
         }
     }
     if has_admin_api {
-        let request =
-            AdminRequest::new(client, Method::GET, "get-bucket-quota").query("bucket", bucket);
-        let quota: Value = request.read_json().await.unwrap_or_default();
+        let request = GetQuota {
+            bucket: bucket.to_owned(),
+            with_usage: false,
+        };
+        let quota = client.call(request).json().await.unwrap_or_default();
         if ["size", "quota", "objects"]
             .iter()
             .any(|limit| quota[limit].as_u64() > Some(0))

@@ -3,11 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use admin_types::routes::GetSettings;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::{HeaderValue, Method};
-use s3_client::{
-    AdminRequest, ApiRequest, Error, ListedVersion, ServerKind, VersionLister, child_text,
-};
+use s3_client::{ApiRequest, Error, ListedVersion, ServerKind, VersionLister, child_text};
 use s3_types::Element;
 use types::format_size;
 
@@ -37,8 +36,8 @@ pub(crate) async fn report_growth(context: &Context, buckets: &BTreeSet<String>)
     if context.source_kind != ServerKind::Minio {
         return;
     }
-    let request = AdminRequest::new(&context.source, Method::GET, "get-config-kv");
-    let settings = request.query("key", "compression").read_encrypted_text();
+    let key = "compression".to_owned();
+    let settings = context.source.call(GetSettings { key });
     if !is_enabled(&settings.await.unwrap_or_default()) {
         return;
     }

@@ -5,10 +5,10 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::Duration;
 
-use admin_types::kms::MasterKeyStatus;
+use admin_types::routes::ProbeMasterKey;
 use http::Method;
 use parking_lot::Mutex;
-use s3_client::{AdminRequest, ApiRequest, Error, S3Client, ServerKind};
+use s3_client::{ApiRequest, Error, S3Client, ServerKind};
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, sleep};
 
@@ -297,12 +297,8 @@ impl Context {
 
     /// Returns why the target cannot encrypt with a master key, or `None` if it can.
     pub(crate) async fn probe_master_key(&self, name: &str) -> Option<String> {
-        let request = AdminRequest::kms(&self.target, Method::GET, "key/status");
-        match request
-            .query("key-id", name)
-            .read_json::<MasterKeyStatus>()
-            .await
-        {
+        let key = Some(name.to_owned());
+        match self.target.call(ProbeMasterKey { key }).await {
             Ok(status) => status.encryption_error.or(status.decryption_error),
             Err(error) => Some(error.to_string()),
         }

@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use admin_types::routes::ListTiers;
 use auth::CLOCK_SKEW_MAX_MS;
 use futures_util::future::BoxFuture;
 use futures_util::{FutureExt, StreamExt, TryStreamExt, stream};
-use http::Method;
 use parking_lot::Mutex;
-use s3_client::{AdminRequest, Error, S3Client, ServerKind, array_items, now, str_field};
+use s3_client::{Error, S3Client, ServerKind, array_items, now, str_field};
 use types::BucketName;
 
 use crate::compression;
@@ -421,9 +421,9 @@ impl Pass {
     async fn report_missing_services(&self) {
         let context = &self.context;
         let reporter = &self.context.reporter;
-        let tiers = AdminRequest::new(&context.source, Method::GET, "tier");
+        let tiers = context.source.call(ListTiers);
         // Servers without tiering fail this request.
-        for tier in array_items(&tiers.read_optional_json().await.unwrap_or_default()) {
+        for tier in array_items(&tiers.json().await.unwrap_or_default()) {
             let message = "does not carry over. Its objects are read through the source and \
                            stored on the target's drives";
             reporter.report(

@@ -14,11 +14,10 @@ mod translation;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use admin_types::access::CallerInfo;
 use admin_types::iam_archive::HOLD_POLICY_PREFIX;
+use admin_types::routes::DescribeCaller;
 use bucket_settings::SettingKind;
-use http::Method;
-use s3_client::{AdminRequest, Error, S3Client, ServerKind};
+use s3_client::{Error, S3Client, ServerKind};
 use serde_json::Value;
 
 use self::admin_grants::{is_admin_grant, restricts};
@@ -159,10 +158,7 @@ impl Snapshot {
 
 /// Returns whether a Sarsen deployment has `limits block_public_access` on.
 pub(crate) async fn blocks_public_access(client: &S3Client) -> Result<bool, Error> {
-    let caller: CallerInfo = AdminRequest::new(client, Method::GET, "whoami")
-        .read_json()
-        .await?;
-    Ok(caller.blocks_public_access)
+    Ok(client.call(DescribeCaller).await?.blocks_public_access)
 }
 
 /// Returns whether the target has certainly not made a change.

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use http::Method;
-use s3_client::{AdminRequest, Error, S3Client, ServerKind, array_items, str_field};
+use admin_types::routes::GetServerInfo;
+use s3_client::{Error, S3Client, ServerKind, array_items, str_field};
 use serde_json::Value;
 
 use crate::objects::hidden;
@@ -17,11 +17,7 @@ pub(crate) struct SiteInfo(Value);
 
 impl SiteInfo {
     pub(crate) async fn fetch(client: &S3Client) -> Result<Self, Error> {
-        let info = Self(
-            AdminRequest::new(client, Method::GET, "info")
-                .read_json()
-                .await?,
-        );
+        let info = Self(client.call(GetServerInfo).read_as().await?);
         match info.id() {
             "" => Err(Error::InvalidResponse(client.name().to_owned())),
             _ => Ok(info),

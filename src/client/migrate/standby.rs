@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use admin_types::iam_archive::{REVOCATIONS, archive_path};
 use admin_types::kms::MasterKeyInfo;
-use admin_types::standby::SiteStatus;
+use admin_types::routes::{CreateMasterKey, GetStandbyStatus, ListMasterKeys, SetSettings};
 use bucket_settings::{Destination, Documents, SettingKind, deny_all_bucket_policy};
 use futures_util::future::BoxFuture;
 use futures_util::{TryStreamExt, stream};
 use http::Method;
 use parking_lot::Mutex;
-use s3_client::{AdminRequest, ApiRequest, Error, S3Client, ServerKind, VersionLister};
+use s3_client::{ApiRequest, Error, S3Client, ServerKind, VersionLister};
 use serde_json::Value;
 use types::BucketName;
 
@@ -144,8 +144,7 @@ impl SettingsCopier {
             if names.is_empty() {
                 return Ok(());
             }
-            let request = AdminRequest::new(&self.context.target, Method::GET, "standby/status");
-            let status: SiteStatus = request.read_json().await?;
+            let status = self.context.target.call(GetStandbyStatus).await?;
             if status.replaced.is_some() {
                 for name in names {
                     self.close_bucket(name).await?;
@@ -206,8 +205,7 @@ impl SettingsCopier {
                 "limits block_public_access={}",
                 if is_on { "on" } else { "off" }
             );
-            let request = AdminRequest::new(standby, Method::PUT, "set-config-kv");
-            match request.encrypted_text(&line)?.send().await {
+            match standby.call_with(SetSettings::default(), &line).await {
                 Err(error) if is_rejection(&error) => return Ok(false),
                 result => result?,
             }
@@ -225,17 +223,16 @@ impl SettingsCopier {
     pub fn create_master_keys(&self) -> Exceptions<'_> {
         self.step("master keys".to_owned(), async move {
             let Context { source, target, .. } = &self.context;
-            let list = AdminRequest::kms(source, Method::GET, "key/list").query("pattern", "*");
+            let pattern = "*".to_owned();
             // Not every key server lists its keys. A missing one then fails its versions.
-            let keys: Vec<MasterKeyInfo> = match list.read_document().await {
+            let keys = match source.call(ListMasterKeys { pattern }).document().await {
                 Err(Error::Api(_)) => Vec::new(),
                 keys => keys?.0,
             };
             for MasterKeyInfo { name, .. } in keys {
-                let create =
-                    AdminRequest::kms(target, Method::POST, "key/create").query("key-id", &name);
+                let key = Some(name.clone());
                 // The standby records the name, and never creates it a second time.
-                if let Err(error) = create.send().await
+                if let Err(error) = target.call(CreateMasterKey { key }).await
                     && self.context.probe_master_key(&name).await.is_some()
                 {
                     self.context.reporter.report(

@@ -8,6 +8,7 @@ use admin_types::routes::body::{
 };
 use auth::decrypt_payload;
 use bytes::Bytes;
+use futures_util::TryFutureExt;
 use futures_util::future::BoxFuture;
 use http::{HeaderValue, Method};
 use serde::Serialize;
@@ -32,7 +33,15 @@ impl S3Client {
         request: R,
         body: &<R::Body as Encode>::Value,
     ) -> Call<'_, R::Response> {
-        let body = <R::Body as Encode>::encode(body);
+        self.call_raw(request, <R::Body as Encode>::encode(body))
+    }
+
+    /// Like [`Self::call_with`], for a body that is already encoded or that the server must judge.
+    pub fn call_raw<R: Request<Body: Encode>>(
+        &self,
+        request: R,
+        body: Vec<u8>,
+    ) -> Call<'_, R::Response> {
         let is_encrypted = <R::Body as Encode>::IS_ENCRYPTED;
         let request = to_api_request(&request);
         Call::new(
@@ -63,13 +72,14 @@ impl S3Client {
         &self,
         request: Result<ApiRequest, Error>,
         is_encrypted: bool,
+        is_json: bool,
     ) -> BoxFuture<'_, Result<(ApiResponse, Error), Error>> {
         Box::pin(async move {
             let (secret, request) = (self.require_secret()?, request?);
             let mut response = self.send(&request).await?;
             let invalid = Error::InvalidResponse(request.key);
             // Older servers send an empty body for some operations.
-            if is_encrypted && !response.body.is_empty() {
+            if is_encrypted && !(is_json && response.body.is_empty()) {
                 let Some(plaintext) = decrypt_payload(secret, &response.body) else {
                     return Err(invalid);
                 };
@@ -108,12 +118,68 @@ impl<'a, Kind> Call<'a, Kind> {
             kind: PhantomData,
         }
     }
+
+    /// Adds a query parameter unless the row has rendered one of that name, or `value` is `None`.
+    /// For a parameter that only MinIO has, and for a default that is to be spelled out.
+    pub fn or_query<'v>(mut self, name: &str, value: impl Into<Option<&'v str>>) -> Self {
+        self.request = self
+            .request
+            .map(|request| add_if_absent(request, name, value.into()));
+        self
+    }
+
+    /// Sets the size limit of the response.
+    pub fn response_len_max(mut self, len: usize) -> Self {
+        if let Ok(request) = &mut self.request {
+            request.response_len_max = len;
+        }
+        self
+    }
+
+    /// Omits query parameters that the row renders even if they are empty.
+    pub fn without(mut self, names: &[&str]) -> Self {
+        self.request = self.request.map(|request| omit(request, names));
+        self
+    }
 }
 
-impl<Kind: Buffered> Call<'_, Kind> {
+fn parameter_name(pair: &str) -> &str {
+    pair.split_once('=').map_or(pair, |(name, _)| name)
+}
+
+fn add_if_absent(request: ApiRequest, name: &str, value: Option<&str>) -> ApiRequest {
+    let is_present = request
+        .query
+        .split('&')
+        .any(|pair| parameter_name(pair) == name);
+    match value {
+        Some(value) if !is_present => request.query(name, value),
+        _ => request,
+    }
+}
+
+fn omit(mut request: ApiRequest, names: &[&str]) -> ApiRequest {
+    let pairs = request.query.split('&');
+    let kept = pairs.filter(|pair| !names.contains(&parameter_name(pair)));
+    request.query = Vec::from_iter(kept).join("&");
+    request
+}
+
+/// A call of any operation whose response is discarded. It is sent only when it is awaited.
+pub type Pending<'a> = BoxFuture<'a, Result<(), Error>>;
+
+impl<'a, Kind: Buffered> Call<'a, Kind> {
+    /// Discards the response without parsing it.
+    pub fn send(self) -> Pending<'a> {
+        let sent = self.client.send_admin(self.request, false, false);
+        Box::pin(sent.map_ok(drop))
+    }
+
     /// Returns the headers and the decrypted body.
     pub async fn response(self) -> Result<ApiResponse, Error> {
-        let sent = self.client.send_admin(self.request, Kind::IS_ENCRYPTED);
+        let sent = self
+            .client
+            .send_admin(self.request, Kind::IS_ENCRYPTED, Kind::IS_JSON);
         Ok(sent.await?.0)
     }
 
@@ -125,11 +191,29 @@ impl<Kind: Buffered> Call<'_, Kind> {
 
     /// Returns the JSON document with all of its fields, or `null` for an empty body.
     pub async fn json(self) -> Result<Value, Error> {
-        self.read(parse_optional).await
+        self.read(|body| parse_json(&body, true)).await
+    }
+
+    /// Parses the JSON document as another type than the row's. Only an encrypted one may be
+    /// empty, and then counts as `null`.
+    pub async fn read_as<T: DeserializeOwned>(self) -> Result<T, Error> {
+        self.read(|body| parse_json(&body, Kind::IS_ENCRYPTED))
+            .await
+    }
+
+    /// Like [`Self::document`], for another type than the row's.
+    pub async fn document_as<T: DeserializeOwned + Default>(self) -> Result<(T, Value), Error> {
+        self.read(|body| {
+            let json = parse_json(&body, Kind::IS_ENCRYPTED)?;
+            Some((admin_types::from_response(&json).ok()?, json))
+        })
+        .await
     }
 
     async fn read<T>(self, parse: fn(Bytes) -> Option<T>) -> Result<T, Error> {
-        let sent = self.client.send_admin(self.request, Kind::IS_ENCRYPTED);
+        let sent = self
+            .client
+            .send_admin(self.request, Kind::IS_ENCRYPTED, Kind::IS_JSON);
         let (response, invalid) = sent.await?;
         parse(response.body).ok_or(invalid)
     }
@@ -139,12 +223,7 @@ impl<Kind: Decode<Value: DeserializeOwned + Default>> Call<'_, Kind> {
     /// Returns the document as [`admin_types::from_response`] parses it, which tolerates MinIO's
     /// placeholders, and the original for `--json` output.
     pub async fn document(self) -> Result<(Kind::Value, Value), Error> {
-        self.read(|body| {
-            let json =
-                parse_optional(body.clone()).filter(|_| Kind::IS_ENCRYPTED || !body.is_empty())?;
-            Some((admin_types::from_response(&json).ok()?, json))
-        })
-        .await
+        self.document_as().await
     }
 }
 
@@ -165,11 +244,9 @@ impl<'a, Kind: Decode + 'a> IntoFuture for Call<'a, Kind> {
     }
 }
 
-fn parse_optional(body: Bytes) -> Option<Value> {
-    match &*body {
-        [] => Some(Value::Null),
-        body => serde_json::from_slice(body).ok(),
-    }
+fn parse_json<T: DeserializeOwned>(body: &[u8], may_be_empty: bool) -> Option<T> {
+    let is_null = may_be_empty && body.is_empty();
+    serde_json::from_slice(if is_null { b"null" } else { body }).ok()
 }
 
 /// A kind of request body that [`S3Client::call`] can leave out.
@@ -219,11 +296,16 @@ impl<Kind: Encode> Encode for Optional<Kind> {
 pub trait Buffered {
     /// Whether the body is encrypted with the caller's secret key.
     const IS_ENCRYPTED: bool = false;
+    /// Whether the body is one JSON document.
+    const IS_JSON: bool = false;
 }
 
-impl<T> Buffered for Json<T> {}
+impl<T> Buffered for Json<T> {
+    const IS_JSON: bool = true;
+}
 impl<Kind> Buffered for Lines<Kind> {}
-impl<Kind> Buffered for Encrypted<Kind> {
+impl<Kind: Buffered> Buffered for Encrypted<Kind> {
+    const IS_JSON: bool = Kind::IS_JSON;
     const IS_ENCRYPTED: bool = true;
 }
 
@@ -337,6 +419,18 @@ mod tests {
             target(&ProbeMasterKey::default()),
             "GET /minio/kms/v1/key/status?"
         );
+    }
+
+    #[test]
+    fn adds_only_absent_parameters_and_omits_by_name() {
+        let request = ApiRequest::service(Method::GET, "").query("force", "true");
+        let request = add_if_absent(request, "force", Some("false"));
+        let request = add_if_absent(request, "for", Some("a&force=b"));
+        let request = add_if_absent(request, "node", None);
+        assert_eq!(request.query, "force=true&for=a%26force%3Db");
+        let request = omit(request, &["for"]);
+        assert_eq!(request.query, "force=true");
+        assert_eq!(omit(request, &["force"]).query, "");
     }
 
     #[test]

@@ -34,10 +34,10 @@ mod upload;
 mod version;
 mod write;
 
-pub use admin::{AdminRequest, array_items, encrypt_request, parse_document, str_field};
+pub use admin::{array_items, encrypt_request, parse_document, str_field};
 pub use anonymous::AnonymousAccess;
 pub use body::{ByteStream, ConfirmRequest, Confirmation};
-pub use call::{Buffered, Call, Decode, Encode, Omissible};
+pub use call::{Buffered, Call, Decode, Encode, Omissible, Pending};
 pub use client::{Download, Endpoint, InMemoryConnector, S3Client, TransportOptions, now};
 pub use delete::{Deleted, Deletion};
 pub use error::{ApiError, Error};

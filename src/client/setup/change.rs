@@ -63,7 +63,7 @@ impl Change {
 }
 
 /// Joins names with commas, as the admin API expects.
-pub(crate) fn join(names: &Names) -> String {
+fn join(names: &Names) -> String {
     Vec::from_iter(names.iter().map(String::as_str)).join(",")
 }
 

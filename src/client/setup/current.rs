@@ -2,14 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use admin_types::buckets::BucketQuota;
-use admin_types::iam::{GroupInfo, SecretKeyCandidate, UserInfo};
+use admin_types::iam::{SecretKeyCandidate, UserInfo};
+use admin_types::routes::{
+    CheckSecretKeys, ExportSettings, GetGroup, GetQuota, ListGroups, ListPolicies, ListUsers,
+    ValidateSettings,
+};
 use auth::SecretKey;
 use bucket_settings::SettingKind;
 use http::Method;
-use s3_client::{AdminRequest, ApiRequest, ApiResponse, Error, S3Client, child_text};
+use s3_client::{ApiRequest, ApiResponse, Error, S3Client, child_text};
 use s3_types::{ErrorCode, TagTarget, parse_tagging, parse_versioning};
-use serde_json::Value;
+use serde_json::{Value, json};
 use settings::table::limits::BLOCK_PUBLIC_ACCESS;
 use settings::{Settings, format_line, parse_names};
 
@@ -189,16 +192,19 @@ async fn read_bucket(
         bucket.tags.sort();
     }
     if spec.quota.is_some() {
-        let request = AdminRequest::new(client, Method::GET, "get-bucket-quota");
-        let quota: BucketQuota = request.query("bucket", name).read_json().await?;
+        let request = GetQuota {
+            bucket: name.to_owned(),
+            with_usage: false,
+        };
+        let quota = client.call(request).await?;
         bucket.quota = quota.size_limit().unwrap_or(0);
     }
     Ok(Some(bucket))
 }
 
 async fn read_identities(client: &S3Client, current: &mut Current) -> Result<(), Error> {
-    let get = |route| AdminRequest::new(client, Method::GET, route);
-    let users: Option<BTreeMap<String, UserInfo>> = get("list-users").read_encrypted_json().await?;
+    let users: Option<BTreeMap<String, UserInfo>> =
+        client.call(ListUsers::default()).read_as().await?;
     for (name, info) in users.ok_or_else(|| Error::InvalidResponse("list-users".to_owned()))? {
         let user = User {
             enabled: info.status == "enabled",
@@ -208,15 +214,16 @@ async fn read_identities(client: &S3Client, current: &mut Current) -> Result<(),
         };
         current.users.insert(name, user);
     }
-    for name in get("groups").read_json::<Vec<String>>().await? {
-        let info: GroupInfo = get("group").query("group", &name).read_json().await?;
+    for name in client.call(ListGroups).await? {
+        let group = name.clone();
+        let info = client.call(GetGroup { group }).await?;
         let group = Group {
             enabled: info.status == "enabled",
             policies: parse_names(&info.policy),
         };
         current.groups.insert(name, group);
     }
-    current.policies = get("list-canned-policies").read_json().await?;
+    current.policies = client.call(ListPolicies::default()).read_as().await?;
     Ok(())
 }
 
@@ -226,7 +233,6 @@ async fn compare_secret_keys(
     users: &mut BTreeMap<String, User>,
     only_existing: bool,
 ) -> Result<(), Error> {
-    const ROUTE: &str = "check-secret-keys";
     let mut pairs = Vec::new();
     for (name, spec) in &setup.users {
         if let Some(key) = &spec.secret_key
@@ -240,11 +246,10 @@ async fn compare_secret_keys(
         }
     }
     for batch in pairs.chunks(CHECK_BATCH_LEN) {
-        let request = AdminRequest::new(client, Method::POST, ROUTE);
-        let request = request.encrypted_json(&batch.as_flattened())?;
-        let matches: Vec<bool> = request.read_json().await?;
+        let candidates = json!(batch.as_flattened()).to_string();
+        let matches = client.call_raw(CheckSecretKeys, candidates.into()).await?;
         if matches.len() != 2 * batch.len() {
-            return Err(Error::InvalidResponse(ROUTE.to_owned()));
+            return Err(Error::InvalidResponse("check-secret-keys".to_owned()));
         }
         for ([candidate, _], matches) in batch.iter().zip(matches.chunks(2)) {
             if let Some(user) = users.get_mut(&candidate.access_key) {
@@ -264,18 +269,15 @@ pub(crate) async fn changed_settings(
     client: &S3Client,
     values: &SettingValues,
 ) -> Result<SettingValues, Error> {
-    let export = AdminRequest::new(client, Method::GET, "config");
-    let stored = Settings::from_stored(&export.read_encrypted_text().await?);
+    let stored = Settings::from_stored(&client.call(ExportSettings).await?);
     let mut changed = values.clone();
     changed.retain(|(section, key), value| {
         let stored = stored.section(section).and_then(|values| values.get(key));
         stored.map_or(key.default, String::as_str) != value.as_str()
     });
     if !changed.is_empty() {
-        let request = AdminRequest::new(client, Method::POST, "validate-config-kv");
-        request
-            .encrypted_text(&format_settings(&changed))?
-            .send()
+        client
+            .call_with(ValidateSettings, &format_settings(&changed))
             .await?;
     }
     Ok(changed)

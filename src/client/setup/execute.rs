@@ -2,84 +2,103 @@
 
 use admin_types::buckets::BucketQuota;
 use admin_types::iam::{AddUserRequest, AddUserScope, UpdateGroupRequest};
+use admin_types::routes::body::Empty;
+use admin_types::routes::parameters::AccountStatus;
+use admin_types::routes::{
+    AddPolicy, AddUser, SetPolicies, SetQuota, SetSettings, SetUserStatus, UpdateGroup,
+};
 use bucket_settings::Setting;
 use http::Method;
-use s3_client::{AdminRequest, ApiRequest, Error, S3Client};
+use s3_client::{ApiRequest, Call, Error, S3Client};
 use s3_types::Versioning;
 
-use crate::change::{BucketStep, Step, UserStep, join};
+use crate::change::{BucketStep, Step, UserStep};
 use crate::current::{changed_settings, format_settings, has_object_lock, placeholder};
-use crate::file::{Names, SettingValues};
+use crate::file::SettingValues;
 
 pub(crate) async fn execute(client: &S3Client, step: &Step) -> Result<(), Error> {
-    let request = match step {
-        Step::Bucket(name, step) => return change_bucket(client, name, step).await,
-        Step::Settings(values) => return change_settings(client, values).await,
-        Step::SetPolicy(name, document) => put(client, "add-canned-policy")
-            .query("name", name)
-            .json(document),
-        Step::CreateGroup(name) => put(client, "update-group-members").json(&UpdateGroupRequest {
-            group: name.clone(),
-            ..UpdateGroupRequest::default()
-        }),
-        Step::SetGroupPolicies(name, policies) => {
-            policies_request(client, name, policies).query("isGroup", "true")
+    match step {
+        Step::Bucket(name, step) => change_bucket(client, name, step).await,
+        Step::Settings(values) => change_settings(client, values).await,
+        Step::SetPolicy(name, document) => {
+            let request = AddPolicy { name: name.clone() };
+            client.call_raw(request, document.to_string().into()).await
         }
-        Step::User(name, step) => user_request(client, name, step)?,
-    };
-    request.send().await
+        Step::CreateGroup(name) => {
+            let body = UpdateGroupRequest {
+                group: name.clone(),
+                ..UpdateGroupRequest::default()
+            };
+            client.call_with(UpdateGroup, &body).await
+        }
+        Step::SetGroupPolicies(name, policies) => {
+            let request = SetPolicies {
+                name: name.clone(),
+                is_group: true,
+                policies: policies.clone(),
+            };
+            client.call(request).await
+        }
+        Step::User(name, step) => user_call(client, name, step)?.await,
+    }
 }
 
-fn put<'a>(client: &'a S3Client, route: &str) -> AdminRequest<'a> {
-    AdminRequest::new(client, Method::PUT, route)
-}
-
-fn policies_request<'a>(client: &'a S3Client, name: &str, policies: &Names) -> AdminRequest<'a> {
-    put(client, "set-user-or-group-policy")
-        .query("userOrGroup", name)
-        .query("policyName", &join(policies))
-}
-
-fn user_request<'a>(
+fn user_call<'a>(
     client: &'a S3Client,
     name: &str,
     step: &UserStep,
-) -> Result<AdminRequest<'a>, Error> {
-    let request = |route| put(client, route).query("accessKey", name);
-    let status = |enabled| if enabled { "enabled" } else { "disabled" };
+) -> Result<Call<'a, Empty>, Error> {
+    let access_key = name.to_owned();
+    let status = |enabled| {
+        if enabled {
+            AccountStatus::Enabled
+        } else {
+            AccountStatus::Disabled
+        }
+    };
     Ok(match step {
         UserStep::Create {
             secret_key,
             enabled,
             has_placeholder,
-        } => request("add-user").encrypted_json(&AddUserRequest {
-            secret_key: if *has_placeholder {
-                placeholder(client, secret_key)?
-            } else {
-                secret_key.reveal().to_owned()
-            },
-            status: status(*enabled).to_owned(),
-            only: Some(AddUserScope::Create),
-            ..AddUserRequest::default()
-        })?,
-        UserStep::SetSecretKey(key) => request("add-user").encrypted_json(&AddUserRequest {
-            secret_key: key.reveal().to_owned(),
-            only: Some(AddUserScope::SecretKey),
-            ..AddUserRequest::default()
-        })?,
+        } => {
+            let body = AddUserRequest {
+                secret_key: if *has_placeholder {
+                    placeholder(client, secret_key)?
+                } else {
+                    secret_key.reveal().to_owned()
+                },
+                status: status(*enabled).as_str().to_owned(),
+                only: Some(AddUserScope::Create),
+                ..AddUserRequest::default()
+            };
+            client.call_with(AddUser { access_key }, &body)
+        }
+        UserStep::SetSecretKey(key) => {
+            let body = AddUserRequest {
+                secret_key: key.reveal().to_owned(),
+                only: Some(AddUserScope::SecretKey),
+                ..AddUserRequest::default()
+            };
+            client.call_with(AddUser { access_key }, &body)
+        }
         UserStep::SetEnabled(enabled) => {
-            request("set-user-status").query("status", status(*enabled))
+            let status = status(*enabled);
+            client.call(SetUserStatus { access_key, status })
         }
-        UserStep::SetPolicies(policies) => {
-            policies_request(client, name, policies).query("isGroup", "false")
-        }
+        UserStep::SetPolicies(policies) => client.call(SetPolicies {
+            name: access_key,
+            is_group: false,
+            policies: policies.clone(),
+        }),
         UserStep::Join(group) | UserStep::Leave(group) => {
-            put(client, "update-group-members").json(&UpdateGroupRequest {
+            let body = UpdateGroupRequest {
                 group: group.clone(),
-                members: Some([name.to_owned()].into()),
+                members: Some([access_key].into()),
                 is_remove: matches!(step, UserStep::Leave(_)),
                 ..UpdateGroupRequest::default()
-            })
+            };
+            client.call_with(UpdateGroup, &body)
         }
     })
 }
@@ -95,8 +114,8 @@ async fn change_bucket(client: &S3Client, name: &str, step: &BucketStep) -> Resu
         BucketStep::EnableObjectLock => Some(Setting::ObjectLock(Default::default())),
         BucketStep::SetQuota(bytes) => {
             let quota = BucketQuota::new((*bytes > 0).then_some(*bytes));
-            let request = put(client, "set-bucket-quota").query("bucket", name);
-            return request.json(&quota).send().await;
+            let bucket = name.to_owned();
+            return client.call_with(SetQuota { bucket }, &quota).await;
         }
         BucketStep::SetTags(tags) => Some(Setting::Tags(tags.clone())),
         BucketStep::SetPolicy(policy) => Some(Setting::Policy(
@@ -119,8 +138,8 @@ async fn change_bucket(client: &S3Client, name: &str, step: &BucketStep) -> Resu
 }
 
 async fn change_settings(client: &S3Client, values: &SettingValues) -> Result<(), Error> {
-    let request = put(client, "set-config-kv").encrypted_text(&format_settings(values))?;
-    let Err(error) = request.send().await else {
+    let call = client.call_with(SetSettings::default(), &format_settings(values));
+    let Err(error) = call.await else {
         return Ok(());
     };
     // Only one of several concurrent changes applies, but it may have been the same.

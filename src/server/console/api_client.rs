@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use admin_types::routes;
 use auth::{AccessKey, PayloadHash, SecretKey, Signer, url_encode};
 use bytes::Bytes;
 use http::header::{CONTENT_TYPE, HOST, USER_AGENT};
@@ -70,13 +71,16 @@ impl ApiRequest {
         })
     }
 
-    /// Creates a request for an admin route.
-    pub(crate) fn admin(method: Method, route: &str) -> Self {
-        Self {
-            method,
-            path: format!("/minio/admin/v3/{route}"),
+    /// Creates an admin request without a body.
+    pub(crate) fn admin<R: routes::Request>(request: &R) -> Result<Self, Error> {
+        let routes::Target { path, query } = request.target();
+        let query = Vec::from_iter(query.iter().map(|(name, value)| (&**name, &**value)));
+        Ok(Self {
+            method: R::ROUTE.method.parse().map_err(Error::internal)?,
+            path: url_encode(&path).replace("%2F", "/"),
+            query: encode_form(&query),
             ..Self::default()
-        }
+        })
     }
 }
 

@@ -1,8 +1,9 @@
 //! Serves share links. A link's token is a service account, whose policy decides what it can reach.
 
 use admin_types::links::{LinkKind, SharedResource, split_token};
+use admin_types::routes::DescribeOwnLink;
 use auth::url_encode;
-use http::{Method, StatusCode};
+use http::StatusCode;
 
 use crate::api_client::{ApiClient, ApiRequest, Credentials, read_document};
 use crate::context::{RequestContext, accepts_html};
@@ -31,7 +32,7 @@ impl Link {
         };
         let (access_key, secret_key) = split_token(token).ok_or_else(unknown)?;
         let client = ctx.client(Some(Credentials::long_term(access_key, secret_key)));
-        let request = ApiRequest::admin(Method::GET, "share-links/self");
+        let request = ApiRequest::admin(&DescribeOwnLink)?;
         let fetch = async { read_document(client.send(request).await?).await };
         let document = fetch.await.map_err(|error| {
             if error.status.is_client_error() {

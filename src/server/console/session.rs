@@ -2,7 +2,9 @@
 
 use std::sync::atomic::Ordering;
 
-use http::{Method, StatusCode};
+use admin_types::routes::RevokeSessions;
+use admin_types::routes::parameters::SessionRealm;
+use http::StatusCode;
 use iam::IncomingBody;
 use s3_types::{Element, ErrorCode, S3Error, parse_iso8601};
 use serde::{Deserialize, Serialize};
@@ -200,7 +202,12 @@ pub(crate) async fn throttle_password<T>(
 pub(crate) async fn sign_out(ctx: &RequestContext<'_>) -> ConsoleResponse {
     let revoke = async {
         let client = ctx.client(Some(Session::from_request(ctx)?.credentials));
-        let request = ApiRequest::admin(Method::POST, "revoke-tokens/builtin");
+        let request = ApiRequest::admin(&RevokeSessions {
+            realm: SessionRealm::Builtin,
+            user: None,
+            revoke_type: None,
+            all_types: false,
+        })?;
         check_status(client.send(request).await?).await
     };
     let mut response = match revoke.await {

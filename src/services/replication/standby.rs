@@ -11,14 +11,14 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin_types::routes::{GetStandbyStatus, ReportProgress};
 use admin_types::standby::{
     PeerSite, ProgressReceipt, Promotion, SiteProgress, SiteRole, SiteStatus,
 };
 use cluster_state::{ProposeError, StandbySite, State, TargetConfig};
 use futures_util::future::BoxFuture;
-use http::Method;
 use migrate::SettingsCopier;
-use s3_client::{AdminRequest, Responder, S3Client, TlsVerification, tls_config};
+use s3_client::{Responder, S3Client, TlsVerification, tls_config};
 use s3_types::S3Error;
 use store::TargetId;
 use tokio::time::{Instant, sleep, timeout};
@@ -295,11 +295,8 @@ impl Replicator {
     ) -> BoxFuture<'a, Result<String, S3Error>> {
         Box::pin(async move {
             let client = connect(config, &self.tls, Responder::WithRequestId).map_err(unusable)?;
-            let request = AdminRequest::new(&client, Method::GET, "standby/status");
-            let response = timeout(CHECK_TIMEOUT, request.read_json())
-                .await
-                .map_err(unusable)?;
-            let status: SiteStatus = response.map_err(unusable)?;
+            let response = timeout(CHECK_TIMEOUT, client.call(GetStandbyStatus)).await;
+            let status = response.map_err(unusable)?.map_err(unusable)?;
             let own = &self.services.cluster_state.view().deployment;
             if status
                 .primary
@@ -317,8 +314,7 @@ async fn exchange_progress(
     standby: &S3Client,
     report: Option<&SiteProgress>,
 ) -> Result<ProgressReceipt, Error> {
-    let request = AdminRequest::new(standby, Method::PUT, "standby/progress");
-    match request.json(&report).read_json().await {
+    match standby.call_with(ReportProgress, &report.cloned()).await {
         Err(error) if error.code() == "InvalidAccessKeyId" => Err(Error::Detached),
         result => Ok(result?),
     }

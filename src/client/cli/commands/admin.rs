@@ -29,6 +29,7 @@ mod trace;
 mod update;
 mod users;
 
+use admin_types::routes::parameters::SessionRealm;
 use clap::Subcommand;
 use futures_util::FutureExt;
 
@@ -150,7 +151,12 @@ impl AdminCommand {
             Self::User(subcommand) => subcommand.run(session).boxed_local().await,
             Self::Group(subcommand) => subcommand.run(session).boxed_local().await,
             Self::Policy(subcommand) => subcommand.run(session).boxed_local().await,
-            Self::Accesskey(subcommand) => subcommand.run(session, "builtin").boxed_local().await,
+            Self::Accesskey(subcommand) => {
+                subcommand
+                    .run(session, SessionRealm::Builtin)
+                    .boxed_local()
+                    .await
+            }
             Self::Apply(command) => command.run(session).boxed_local().await,
             Self::Whoami(command) => command.run(session).boxed_local().await,
             Self::Access(command) => command.run(session).boxed_local().await,

@@ -2,10 +2,11 @@
 
 use std::io::stdin;
 
+use admin_types::routes::GetImportStatus;
 use clap::Subcommand;
 use clap::builder::PossibleValue;
 use http::Method;
-use s3_client::{AdminRequest, ApiRequest};
+use s3_client::ApiRequest;
 use serde_json::json;
 
 use crate::config::{Alias, is_valid_alias};
@@ -190,9 +191,7 @@ async fn set(
         let result = match client.send(&ApiRequest::service(Method::GET, "")).await {
             // Only a few routes respond during an import of MinIO's drives.
             Err(error) if error.code() == "XMinioServerNotInitialized" => {
-                AdminRequest::new(&client, Method::GET, "import/status")
-                    .send()
-                    .await
+                client.call(GetImportStatus).send().await
             }
             result => result.map(drop),
         };

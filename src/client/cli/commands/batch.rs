@@ -4,10 +4,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use admin_types::batch::{JobList, JobStatus, JobSummary};
+use admin_types::routes::{
+    CancelBatchJob, DescribeBatchJob, GetBatchJobStatus, ListBatchJobs, StartBatchJob,
+};
 use clap::{Args, Subcommand};
-use http::Method;
 use indicatif::ProgressBar;
-use s3_client::{AdminRequest, S3Client};
+use s3_client::S3Client;
 use serde_json::json;
 use tokio::time::sleep;
 
@@ -87,39 +89,32 @@ impl BatchCommand {
         };
         let client = session.client(&session.parse_remote(alias)?.alias)?;
         let output = session.output;
-        let request = |method, path| AdminRequest::new(&client, method, path);
         let line =
             |job: &JobSummary| format!("{}  {}  {}  {}", job.id, job.kind, job.user, job.started);
         match self {
             Self::Generate { .. } => output.print_line(KEYROTATE_TEMPLATE),
             Self::Start { file, .. } => {
                 let definition = support::read_text_file(&file).map_err(Error::file(&file))?;
-                let (job, json) = request(Method::POST, "start-job")
-                    .raw_body(definition.into_bytes())
-                    .read_document()
+                let (job, json) = client
+                    .call_with(StartBatchJob, &definition)
+                    .document()
                     .await?;
                 output.print(json!({ "result": json }), line(&job))
             }
             Self::List { kind, .. } => {
-                let list =
-                    request(Method::GET, "list-jobs").query("jobType", &kind.unwrap_or_default());
-                let (JobList { jobs }, json) = list.read_document().await?;
+                let kind = kind.unwrap_or_default();
+                let (JobList { jobs }, json) =
+                    client.call(ListBatchJobs { kind }).document().await?;
                 let lines: Vec<String> = jobs.iter().map(line).collect();
                 output.print(json, lines.join("\n"))
             }
             Self::Status(JobArgs { id, .. }) => wait_for_job(session, &client, &id).await,
             Self::Describe(JobArgs { id, .. }) => {
-                let text = request(Method::GET, "describe-job")
-                    .query("jobId", &id)
-                    .read_bytes()
-                    .await?;
+                let text = client.call(DescribeBatchJob { id }).response().await?.body;
                 output.print_line(String::from_utf8_lossy(&text).trim_end())
             }
             Self::Cancel(JobArgs { id, .. }) => {
-                request(Method::DELETE, "cancel-job")
-                    .query("id", &id)
-                    .send()
-                    .await?;
+                client.call(CancelBatchJob { id: id.clone() }).await?;
                 output.print(json!({ "job-id": id }), format!("Cancelled `{id}`."))
             }
         }
@@ -138,8 +133,8 @@ pub(crate) async fn wait_for_job(
         ProgressBar::hidden()
     };
     let (metric, json, mut report) = loop {
-        let request = AdminRequest::new(client, Method::GET, "status-job").query("jobId", id);
-        let (JobStatus { last_metric }, json) = request.read_document().await?;
+        let call = client.call(GetBatchJobStatus { id: id.to_owned() });
+        let (JobStatus { last_metric }, json) = call.document().await?;
         let metric = last_metric.ok_or_else(|| Error::InvalidResponse(id.to_owned()))?;
         let rewrapped = metric.rotation.objects;
         let failed = metric.rotation.objects_failed;

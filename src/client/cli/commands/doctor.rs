@@ -1,9 +1,8 @@
 //! `doctor`: shows the findings of the server's advisor.
 
 use admin_types::advisor::{Finding, Report, Severity};
+use admin_types::routes::GetAdvice;
 use clap::Args;
-use http::Method;
-use s3_client::AdminRequest;
 
 use crate::error::Error;
 use crate::session::Session;
@@ -18,8 +17,7 @@ pub(crate) struct DoctorArgs {
 impl DoctorArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
         let client = session.client(&session.parse_remote(&self.alias)?.alias)?;
-        let request = AdminRequest::new(&client, Method::GET, "advisor");
-        let (report, json): (Report, _) = request.read_document().await?;
+        let (report, json) = client.call(GetAdvice).document().await?;
         let printed = session.output.print(json, format_report(&report));
         // A closed pipe counts as success, and so must not replace this failure.
         if report.healthy {

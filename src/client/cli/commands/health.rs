@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use admin_types::info::ServerInfo;
+use admin_types::routes::GetServerInfo;
 use clap::Args;
 use futures_util::future::join_all;
 use http::Method;
-use s3_client::{AdminRequest, ApiRequest, S3Client, str_field};
+use s3_client::{ApiRequest, S3Client, str_field};
 use serde_json::{Map, Value, json};
 use tokio::time::sleep;
 
@@ -145,8 +145,7 @@ impl PingArgs {
         if !self.distributed && self.node.is_none() {
             return Ok(vec![anonymous_client(session, &name, &client.url())?]);
         }
-        let request = AdminRequest::new(&client, Method::GET, "info");
-        let (info, _): (ServerInfo, _) = request.read_document().await?;
+        let (info, _) = client.call(GetServerInfo).document().await?;
         let is_selected = |node: &&String| self.node.as_ref().is_none_or(|name| name == *node);
         let nodes = info.servers.iter().map(|node| &node.endpoint);
         let selected: Vec<&String> = nodes.filter(is_selected).collect();

@@ -3,9 +3,10 @@
 mod ldap;
 mod providers;
 
+use admin_types::routes::parameters::SessionRealm;
 use clap::Subcommand;
 
-use crate::commands::admin::key_info::{ACCESS_KEY_INFO, KeyInfoArgs, ListKeysArgs};
+use crate::commands::admin::key_info::{KeyInfoArgs, KeyKind, ListKeysArgs};
 use crate::commands::admin::keys::RevokeSessionsArgs;
 use crate::error::Error;
 use crate::session::Session;
@@ -59,9 +60,13 @@ impl IdpCommand {
         match self {
             Self::Ldap(command) => command.run(session).await,
             Self::Openid(OpenidCommand::Accesskey(command)) => match command {
-                OpenidKeyCommand::StsRevoke(revoke) => revoke.revoke(session, "openid").await,
-                OpenidKeyCommand::List { list, .. } => list.run(session, "openid").await,
-                OpenidKeyCommand::Info(info) => info.run(session, ACCESS_KEY_INFO).await,
+                OpenidKeyCommand::StsRevoke(revoke) => {
+                    revoke.revoke(session, SessionRealm::Openid).await
+                }
+                OpenidKeyCommand::List { list, .. } => {
+                    list.run(session, SessionRealm::Openid).await
+                }
+                OpenidKeyCommand::Info(info) => info.run(session, KeyKind::Any).await,
             },
             Self::Openid(OpenidCommand::Rebind(rebind)) => rebind.run(session).await,
             Self::Openid(OpenidCommand::Provider(provider)) => {

@@ -4,13 +4,14 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use admin_types::bulk::{
-    BulkAction, BulkCounts, BulkJobList, BulkJobStatus, BulkRequest, BulkState, DeleteMode,
-    KeyOutcome, KeyResult,
+    BulkAction, BulkCounts, BulkJobStatus, BulkRequest, BulkState, DeleteMode, KeyOutcome,
+    KeyResult,
 };
+use admin_types::routes::body::Json;
+use admin_types::routes::{CancelBulkJob, GetBulkJob, ListBulkJobs, ResumeBulkJob};
 use clap::{Args, Subcommand};
-use http::Method;
 use indicatif::{ProgressBar, ProgressStyle};
-use s3_client::{AdminRequest, S3Client};
+use s3_client::{Call, S3Client};
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use tokio::time::{sleep, timeout};
@@ -85,9 +86,8 @@ impl JobCommand {
             }
             Self::Cancel(job) => {
                 let jobs = JobClient::new(session, &job.alias)?;
-                let request = jobs.post("bulk-jobs/cancel").query("id", &job.id);
-                let status: BulkJobStatus = jobs.send(request).await?;
-                jobs.print(&status)
+                let call = jobs.client.call(CancelBulkJob { id: job.id.clone() });
+                jobs.print(&jobs.send(call).await?)
             }
             Self::Resume {
                 job,
@@ -95,11 +95,11 @@ impl JobCommand {
                 detach,
             } => {
                 let jobs = JobClient::new(session, &job.alias)?;
-                let mut request = jobs.post("bulk-jobs/resume").query("id", &job.id);
-                if continue_on_error {
-                    request = request.query("continueOnError", "true");
-                }
-                jobs.start(request, detach).await
+                let request = ResumeBulkJob {
+                    id: job.id.clone(),
+                    continue_on_error,
+                };
+                jobs.start(jobs.client.call(request), detach).await
             }
         }
     }
@@ -109,7 +109,7 @@ impl JobCommand {
 pub(super) struct JobClient<'a> {
     session: &'a Session,
     alias: String,
-    client: Arc<S3Client>,
+    pub(super) client: Arc<S3Client>,
 }
 
 impl<'a> JobClient<'a> {
@@ -122,15 +122,11 @@ impl<'a> JobClient<'a> {
         })
     }
 
-    pub(super) fn post(&self, route: &str) -> AdminRequest<'_> {
-        AdminRequest::new(&self.client, Method::POST, route)
-    }
-
-    pub(super) async fn send<T: DeserializeOwned>(
+    pub(super) async fn send<T: DeserializeOwned + 'static>(
         &self,
-        request: AdminRequest<'_>,
+        call: Call<'_, Json<T>>,
     ) -> Result<T, Error> {
-        request.read_json().await.map_err(|error| {
+        call.await.map_err(|error| {
             // MinIO returns 426 for an unknown admin route, and S3 returns 405 for the POST.
             if !matches!(error.status(), Some(405 | 426 | 501)) {
                 return Error::Client(error);
@@ -144,13 +140,17 @@ impl<'a> JobClient<'a> {
     }
 
     pub(super) async fn status(&self, id: &str) -> Result<BulkJobStatus, Error> {
-        let request = AdminRequest::new(&self.client, Method::GET, "bulk-jobs/status");
-        self.send(request.query("id", id)).await
+        let id = id.to_owned();
+        self.send(self.client.call(GetBulkJob { id })).await
     }
 
     /// Sends a request that starts or resumes a job, and waits for the job unless `detach` is set.
-    pub(super) async fn start(&self, request: AdminRequest<'_>, detach: bool) -> Result<(), Error> {
-        let job: BulkJobStatus = self.send(request).await?;
+    pub(super) async fn start(
+        &self,
+        call: Call<'_, Json<BulkJobStatus>>,
+        detach: bool,
+    ) -> Result<(), Error> {
+        let job = self.send(call).await?;
         let line = format!(
             "Job {} is running on the server. To stop it: {}",
             job.id,
@@ -161,8 +161,8 @@ impl<'a> JobClient<'a> {
     }
 
     async fn list(&self, all: bool) -> Result<(), Error> {
-        let request = AdminRequest::new(&self.client, Method::GET, "bulk-jobs");
-        let list: BulkJobList = self.send(request.query("all", &all.to_string())).await?;
+        let call = self.client.call(ListBulkJobs { all });
+        let list = self.send(call.or_query("all", "false")).await?;
         if self.session.output.json {
             return list.jobs.iter().try_for_each(|job| self.print(job));
         }

@@ -1,8 +1,7 @@
 //! `ilm tier` and `admin replicate`: queries about features that only MinIO servers have.
 
+use admin_types::routes::{GetSiteReplicationInfo, GetSiteReplicationStatus, ListTiers};
 use clap::Subcommand;
-use http::Method;
-use s3_client::AdminRequest;
 use serde_json::{Value, json};
 
 use crate::error::Error;
@@ -40,7 +39,8 @@ pub(crate) enum SiteReplicationCommand {
 impl TierCommand {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
         let Self::List { alias } = self;
-        let tiers = fetch(session, &alias, "tier", &[]).await?;
+        let client = session.client(&session.parse_remote(&alias)?.alias)?;
+        let tiers = client.call(ListTiers).json().await?;
         if tiers.is_null() || tiers == json!([]) {
             return session
                 .output
@@ -54,12 +54,18 @@ impl TierCommand {
 
 impl SiteReplicationCommand {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
-        let report = match self {
-            Self::Info { alias } => fetch(session, &alias, "site-replication/info", &[]).await?,
-            Self::Status { alias } => {
-                fetch(session, &alias, "site-replication/status", STATUS_PARTS).await?
+        let (Self::Info { alias } | Self::Status { alias }) = &self;
+        let client = session.client(&session.parse_remote(alias)?.alias)?;
+        let call = match self {
+            Self::Info { .. } => client.call(GetSiteReplicationInfo),
+            Self::Status { .. } => {
+                let call = client.call(GetSiteReplicationStatus);
+                STATUS_PARTS
+                    .iter()
+                    .fold(call, |call, part| call.or_query(part, "true"))
             }
         };
+        let report = call.json().await?;
         // The two responses spell the field differently.
         let text = match report.get("enabled").or_else(|| report.get("Enabled")) {
             Some(Value::Bool(false)) => "Site replication is not enabled.".to_owned(),
@@ -67,19 +73,4 @@ impl SiteReplicationCommand {
         };
         session.output.print(report, text)
     }
-}
-
-/// Returns the response of an admin route, with the query parameters in `flags` set to `true`.
-async fn fetch(
-    session: &Session,
-    alias: &str,
-    route: &str,
-    flags: &[&str],
-) -> Result<Value, Error> {
-    let client = session.client(&session.parse_remote(alias)?.alias)?;
-    let mut request = AdminRequest::new(&client, Method::GET, route);
-    for flag in flags {
-        request = request.query(flag, "true");
-    }
-    Ok(request.read_optional_json().await?)
 }

@@ -3,12 +3,12 @@
 use std::io::{Write, stdout};
 use std::iter::once;
 
+use admin_types::routes::GetDataUsage;
 use clap::Args;
 use http::{HeaderMap, Method};
 use indicatif::ProgressBar;
 use s3_client::{
-    AdminRequest, ApiRequest, ApiResponse, S3Client, child_text, decode_metadata,
-    is_metadata_header, now,
+    ApiRequest, ApiResponse, S3Client, child_text, decode_metadata, is_metadata_header, now,
 };
 use s3_types::{Element, Encryption, parse_encryption};
 use serde_json::{Map, Value, json};
@@ -466,10 +466,7 @@ async fn add_bucket_settings(client: &S3Client, target: &RemotePath, record: &mu
     if let Ok(tags) = tags::read(client, target, None).await {
         record["tagging"] = tags.pairs().iter().cloned().collect();
     }
-    if let Ok(usage) = AdminRequest::new(client, Method::GET, "datausageinfo")
-        .read_json::<Value>()
-        .await
-    {
+    if let Ok(usage) = client.call(GetDataUsage).read_as::<Value>().await {
         let bucket_usage = usage["bucketsUsageInfo"].get(&target.bucket).cloned();
         let empty =
             || json!({ "size": 0, "objectsCount": 0, "versionsCount": 0, "deleteMarkersCount": 0 });

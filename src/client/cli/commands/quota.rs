@@ -1,9 +1,8 @@
 //! `quota` and the legacy `admin bucket quota`: manage the size and object limits of buckets.
 
 use admin_types::buckets::BucketQuota;
+use admin_types::routes::{GetQuota, SetQuota};
 use clap::{Args, Subcommand};
-use http::Method;
-use s3_client::AdminRequest;
 use serde_json::json;
 
 use crate::commands::find::parse_size;
@@ -49,16 +48,16 @@ impl QuotaCommand {
             Self::Clear { path } => (path, "clear", Some(0), Some(0)),
         };
         let (client, target) = session.resolve_bucket(&path)?;
-        let request = |method, route| {
-            AdminRequest::new(&client, method, route).query("bucket", &target.bucket)
+        let get = |with_usage| {
+            let bucket = target.bucket.clone();
+            client.call(GetQuota { bucket, with_usage })
         };
-        let get = || request(Method::GET, "get-bucket-quota");
-        let quota: BucketQuota = if op == "info" {
-            get().query("usage", "true").read_json().await?
+        let quota = if op == "info" {
+            get(true).await?
         } else {
             let mut size = size;
             if op == "set" && objects.is_some() {
-                let current: BucketQuota = get().read_json().await?;
+                let current = get(false).await?;
                 if current.objects.is_none() {
                     let message = "the server does not support object limits; omit --objects";
                     return Err(Error::Usage(message.to_owned()));
@@ -69,10 +68,8 @@ impl QuotaCommand {
                 objects,
                 ..BucketQuota::new(size.filter(|bytes| *bytes > 0))
             };
-            request(Method::PUT, "set-bucket-quota")
-                .json(&quota)
-                .send()
-                .await?;
+            let bucket = target.bucket.clone();
+            client.call_with(SetQuota { bucket }, &quota).await?;
             quota
         };
         let record = json!({

@@ -9,9 +9,11 @@ use std::io::stdin;
 use std::sync::Arc;
 
 use admin_types::replication::BucketTarget;
+use admin_types::routes::body::Json;
+use admin_types::routes::{ListRemoteTargets, RemoveRemoteTarget, SetRemoteTarget};
 use clap::{Args, Subcommand};
 use http::Method;
-use s3_client::{AdminRequest, ApiRequest, S3Client, array_items, parse_document};
+use s3_client::{ApiRequest, Call, S3Client, array_items, parse_document};
 use s3_types::{ReplicationRule, parse_replication, replication_configuration};
 use serde_json::{Value, json};
 
@@ -116,8 +118,15 @@ impl Source {
         ApiRequest::new(method, &self.bucket, "").query(name, value)
     }
 
-    fn admin(&self, method: Method, route: &str) -> AdminRequest<'_> {
-        AdminRequest::new(&self.client, method, route).query("bucket", &self.bucket)
+    /// Prepares the addition of a target, or with `update` a change of some of its settings.
+    fn set_target(&self, target: &BucketTarget, update: Option<&[&str]>) -> Call<'_, Json<String>> {
+        let fields = update.unwrap_or_default().iter();
+        let request = SetRemoteTarget {
+            bucket: self.bucket.clone(),
+            update: update.is_some(),
+            fields: fields.map(|&name| name.to_owned()).collect(),
+        };
+        self.client.call_with(request, target)
     }
 
     async fn fetch_json(&self, request: &ApiRequest) -> Result<Value, Error> {
@@ -174,13 +183,11 @@ impl Source {
 
     /// Returns the remote targets, and the original response for `--json` output.
     async fn fetch_targets(&self) -> Result<(Vec<BucketTarget>, Value), Error> {
-        const ROUTE: &str = "list-remote-targets";
-        let json = self
-            .admin(Method::GET, ROUTE)
-            .query("type", "")
-            .read_json()
-            .await?;
-        let targets = array_items(&json).map(|target| parse_document(ROUTE, target));
+        let bucket = self.bucket.clone();
+        let call = self.client.call(ListRemoteTargets { bucket });
+        let json = call.or_query("type", "").read_as().await?;
+        let targets =
+            array_items(&json).map(|target| parse_document("list-remote-targets", target));
         Ok((targets.collect::<Result<_, _>>()?, json))
     }
 
@@ -202,10 +209,8 @@ impl Source {
         rules: &[ReplicationRule],
     ) -> Result<(), Error> {
         if rules.iter().all(|rule| rule.target != arn) {
-            self.admin(Method::DELETE, "remove-remote-target")
-                .query("arn", arn)
-                .send()
-                .await?;
+            let (bucket, arn) = (self.bucket.clone(), arn.to_owned());
+            self.client.call(RemoveRemoteTarget { bucket, arn }).await?;
         }
         Ok(())
     }
@@ -304,9 +309,7 @@ async fn retry(session: &Session, path: &str) -> Result<(), Error> {
     source.require_rules().await?;
     for target in source.fetch_targets().await?.0 {
         // Each update of a target retries its failed changes. This one names no setting to change.
-        let request = source.admin(Method::PUT, "set-remote-target");
-        let request = request.query("update", "true").encrypted_json(&target)?;
-        request.send().await?;
+        source.set_target(&target, Some(&[])).send().await?;
     }
     let line = format!("Attempting the failed changes of `{path}` again.");
     session

@@ -4,12 +4,15 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use admin_types::replication::{BucketTarget, TargetCredentials};
+use admin_types::routes::{
+    AddStandby, DiscardStandbyBucket, FollowPrimary, GetStandbyStatus, PromoteStandby,
+    RemoveStandby, RetryStandby,
+};
 use admin_types::standby::{
     AddStandbyRequest, FollowRequest, PeerSite, Promotion, SiteProgress, SiteStatus,
 };
 use clap::{Args, Subcommand};
-use http::Method;
-use s3_client::{AdminRequest, S3Client, is_loopback};
+use s3_client::{S3Client, is_loopback};
 use serde_json::json;
 use tokio::time::sleep;
 use types::Timestamp;
@@ -127,10 +130,7 @@ pub(super) struct Site {
 
 impl Site {
     pub(super) async fn fetch(client: Arc<S3Client>) -> Result<Self, Error> {
-        match AdminRequest::new(&client, Method::GET, "standby/status")
-            .read_json()
-            .await
-        {
+        match client.call(GetStandbyStatus).await {
             Err(error) if matches!(error.status(), Some(404 | 426 | 501)) => {
                 Err(Error::Usage(format!(
                     "`{}` does not support standby sites. For MinIO, use `replicate add`",
@@ -155,8 +155,12 @@ impl Site {
         Some(&self.status.standby.as_ref()?.url)
     }
 
-    fn put(&self, route: &str) -> AdminRequest<'_> {
-        AdminRequest::new(&self.client, Method::PUT, &format!("standby/{route}"))
+    async fn promote(&self, request: PromoteStandby) -> Result<(), Error> {
+        Ok(self.client.call(request).send().await?)
+    }
+
+    async fn add_standby(&self, request: &AddStandbyRequest) -> Result<(), s3_client::Error> {
+        self.client.call_with(AddStandby, request).send().await
     }
 
     fn refuse(&self, reason: &str) -> Error {
@@ -175,7 +179,11 @@ impl Site {
 
     /// Ends [`Self::follow`], without making the other site read-only.
     async fn undo_follow(&self) -> Result<(), Error> {
-        Ok(self.put("promote").query("undo", "true").send().await?)
+        self.promote(PromoteStandby {
+            force: false,
+            undo: true,
+        })
+        .await
     }
 
     fn peer(&self) -> Result<&PeerSite, Error> {
@@ -194,11 +202,7 @@ impl Site {
             url: primary.client.url(),
             force,
         };
-        Ok(self
-            .put("follow")
-            .json(&request)
-            .read_encrypted_json()
-            .await?)
+        Ok(self.client.call_with(FollowPrimary, &request).await?)
     }
 
     /// Waits until the standby is complete up to `margin_ms` from now. Returns the status then.
@@ -388,10 +392,9 @@ impl StandbyCommand {
             }
             Self::Promote { force, alias } => promote(session, &open(alias).await?, *force).await?,
             Self::Discard { alias, bucket, .. } => {
-                open(alias)
-                    .await?
-                    .put("discard")
-                    .json(bucket)
+                let client = open(alias).await?.client;
+                client
+                    .call_with(DiscardStandbyBucket, bucket)
                     .send()
                     .await?;
                 format!("`{alias}` is deleting the bucket `{bucket}` from its standby.")
@@ -401,11 +404,17 @@ impl StandbyCommand {
                 site.standby_url()
                     .ok_or_else(|| site.refuse("has no standby. Name the primary"))?;
                 site.check_not_replaced()?;
-                let (route, effect) = match self {
-                    Self::Retry { .. } => ("retry", "is attempting the failed versions again"),
-                    _ => ("remove", "no longer updates its standby"),
+                let (call, effect) = match self {
+                    Self::Retry { .. } => (
+                        site.client.call(RetryStandby),
+                        "is attempting the failed versions again",
+                    ),
+                    _ => (
+                        site.client.call(RemoveStandby),
+                        "no longer updates its standby",
+                    ),
                 };
-                site.put(route).send().await?;
+                call.send().await?;
                 format!("`{alias}` {effect}.")
             }
         };
@@ -415,7 +424,7 @@ impl StandbyCommand {
 
 async fn promote(session: &Session, site: &Site, force: bool) -> Result<String, Error> {
     if let Some(replaced) = site.status.replaced.as_ref().filter(|_| force) {
-        site.put("promote").query("force", "true").send().await?;
+        site.promote(PromoteStandby { force, undo: false }).await?;
         return Ok(format!(
             "`{}` accepts writes again, and has no standby. {} accepts writes too.",
             site.client.name(),
@@ -436,7 +445,7 @@ async fn promote(session: &Session, site: &Site, force: bool) -> Result<String, 
         ));
     }
     site.print(session)?;
-    site.put("promote").send().await?;
+    site.promote(PromoteStandby::default()).await?;
     Ok(format!(
         "`{}` accepts writes now. Keep clients away from {}, which becomes read-only once it \
          reaches this site.",
@@ -514,13 +523,13 @@ impl PairArgs {
             target,
             is_equal: false,
         };
-        if let Err(error) = primary.put("add").encrypted_json(&request)?.send().await {
+        if let Err(error) = primary.add_standby(&request).await {
             if is_new && !error.is_retryable() {
                 standby.undo_follow().await?;
             }
             return Err(error.into());
         }
-        standby.put("remove").send().await?;
+        standby.client.call(RemoveStandby).send().await?;
         Ok(format!(
             "`{1}` is now the standby of `{0}`. Follow the copy with `standby status --wait {0}`.",
             self.primary, self.standby
@@ -569,7 +578,7 @@ impl PairArgs {
             is_equal: is_pending && !force,
         };
         // The standby takes over once its buckets queue deletions for the former primary.
-        let mut added = new.put("add").encrypted_json(&request)?.send().await;
+        let mut added = new.add_standby(&request).await;
         if let Err(error) = &added {
             if !is_link_unsupported(error) {
                 return Err(new.refuse(&format!(
@@ -582,9 +591,9 @@ impl PairArgs {
             // sites are declared equal.
             new.undo_follow().await?;
             request.is_equal = false;
-            added = new.put("add").encrypted_json(&request)?.send().await;
+            added = new.add_standby(&request).await;
         }
-        old.put("remove").send().await?;
+        old.client.call(RemoveStandby).send().await?;
         added.map_err(|error| {
             new.refuse(&format!(
                 "is now the primary, but has no standby. Run \

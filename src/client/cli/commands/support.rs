@@ -4,11 +4,11 @@ mod perf;
 mod top;
 
 use std::path::PathBuf;
+use std::time::Duration;
 
+use admin_types::routes::{GetHealthInfo, Inspect, Profile};
 use auth::decrypt_with_one_time_key;
 use clap::{Args, Subcommand};
-use http::Method;
-use s3_client::AdminRequest;
 use serde_json::{Map, Value, json};
 
 use crate::config::write_private;
@@ -72,9 +72,8 @@ impl SupportCommand {
 async fn diagnose(alias: &str, anonymize: &str, session: &Session) -> Result<(), Error> {
     let alias = session.parse_remote(alias)?.alias;
     let client = session.client(&alias)?;
-    let request =
-        AdminRequest::new(&client, Method::GET, "healthinfo").query("anonymize", anonymize);
-    let mut stream = request.stream_json().await?;
+    let anonymize = anonymize == "strict";
+    let mut stream = client.call(GetHealthInfo { anonymize }).lines().await?;
     // Merge all messages: the first has only a version, and some servers send the report in parts.
     let mut report = Map::new();
     while let Some(part) = stream.next().await? {
@@ -89,11 +88,9 @@ async fn diagnose(alias: &str, anonymize: &str, session: &Session) -> Result<(),
 async fn profile(alias: &str, seconds: u32, session: &Session) -> Result<(), Error> {
     let alias = session.parse_remote(alias)?.alias;
     let client = session.client(&alias)?;
-    let request = AdminRequest::new(&client, Method::POST, "profile").query("profilerType", "cpu");
-    let archive = request
-        .query("duration", &format!("{seconds}s"))
-        .read_bytes()
-        .await?;
+    let duration = Some(Duration::from_secs(seconds.into()));
+    let call = client.call(Profile { duration });
+    let archive = call.or_query("profilerType", "cpu").await?;
     save_report(&format!("{alias}-profile.zip"), &archive, session)
 }
 
@@ -101,9 +98,8 @@ async fn profile(alias: &str, seconds: u32, session: &Session) -> Result<(), Err
 async fn inspect(path: &str, session: &Session) -> Result<(), Error> {
     const KEY_FOLLOWS: u8 = 1;
     let (client, target) = session.resolve_bucket(path)?;
-    let request =
-        AdminRequest::new(&client, Method::GET, "inspect-data").query("volume", &target.bucket);
-    let response = request.query("file", &target.key).read_bytes().await?;
+    let (bucket, key) = (target.bucket.clone(), target.key.clone());
+    let response = client.call(Inspect { bucket, key }).await?;
     let invalid = || Error::InvalidResponse(path.to_owned());
     let ciphertext = response.strip_prefix(&[KEY_FOLLOWS]).ok_or_else(invalid)?;
     let (key, ciphertext) = ciphertext.split_first_chunk().ok_or_else(invalid)?;

@@ -1,6 +1,7 @@
 //! `undo`: previews and starts a bulk job that returns objects to an earlier state.
 
-use admin_types::bulk::{BulkAction, BulkCounts, BulkPreview, BulkRequest, LastChange};
+use admin_types::bulk::{BulkAction, BulkCounts, BulkRequest, LastChange};
+use admin_types::routes::{PreviewBulkJob, StartBulkJob};
 use clap::{ArgGroup, Args};
 use s3_client::now;
 use serde_json::json;
@@ -114,8 +115,8 @@ impl UndoArgs {
             return Err(Error::Usage(format!("{warning}: confirm with --force")));
         }
         request.expected_keys = Some(counts.scanned);
-        jobs.start(jobs.post("bulk-jobs").json(&request), self.detach)
-            .await
+        let call = jobs.client.call_with(StartBulkJob, &request);
+        jobs.start(call, self.detach).await
     }
 
     fn build_request(&self, target: &RemotePath) -> Result<BulkRequest, Error> {
@@ -174,11 +175,9 @@ impl UndoArgs {
         let (mut listed, mut scanned) = (0_usize, 0_u64);
         let mut after: Option<String> = None;
         loop {
-            let mut call = jobs.post("bulk-jobs/preview").json(&*request);
-            if let Some(key) = &after {
-                call = call.query("after", key);
-            }
-            let page: BulkPreview = jobs.send(call).await?;
+            let call = jobs.client.call_with(PreviewBulkJob::default(), request);
+            let call = call.without(&["after"]).or_query("after", after.as_deref());
+            let page = jobs.send(call).await?;
             request.cutoff_ms = Some(page.cutoff_ms);
             for change in &page.changes {
                 counts.record(change);

@@ -4,12 +4,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use admin_types::replication::DiffEntry;
+use admin_types::routes::ListUnreplicated;
 use futures_util::future::BoxFuture;
 use futures_util::{TryStreamExt, stream};
 use http::Method;
 use s3_client::{
-    AdminRequest, ApiRequest, Error, ListedVersion, NULL_VERSION, S3Client, ServerKind, now,
-    parse_document,
+    ApiRequest, Error, ListedVersion, NULL_VERSION, S3Client, ServerKind, now, parse_document,
 };
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep_until};
@@ -247,7 +247,6 @@ impl Run {
 
     /// Counts and drops the missing versions that the source's rules do not send.
     async fn drop_skipped(&self, key: &str, deltas: &mut Vec<Delta>) -> Result<(), Error> {
-        const ROUTE: &str = "replication/diff";
         let lacks_any = deltas
             .iter()
             .any(|delta| matches!(delta, Delta::Missing { .. }));
@@ -257,15 +256,16 @@ impl Run {
         let source = &self.task.source;
         let count = deltas.len();
         let _guard = self.rules.lock().await;
-        let request = AdminRequest::new(&source.client, Method::POST, ROUTE)
-            .query("bucket", &source.name)
-            .query("prefix", key)
-            .query("arn", arn)
-            .query("verbose", "true")
-            .query("skipped", "true");
-        let mut lines = request.stream_json().await?;
+        let request = ListUnreplicated {
+            bucket: source.name.clone(),
+            prefix: key.to_owned(),
+            arn: arn.clone(),
+            verbose: true,
+            skipped: true,
+        };
+        let mut lines = source.client.call(request).lines().await?;
         while let Some(line) = lines.next().await? {
-            let entry: DiffEntry = parse_document(ROUTE, &line)?;
+            let entry: DiffEntry = parse_document("replication/diff", &line)?;
             if !entry.error.is_empty() {
                 return Err(Error::Source(std::io::Error::other(entry.error)));
             } else if entry.object != key {

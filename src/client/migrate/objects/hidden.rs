@@ -7,9 +7,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Cursor;
 
+use admin_types::routes::Inspect;
 use auth::decrypt_with_one_time_key;
-use http::Method;
-use s3_client::{ApiRequest, Error, S3Client};
+use s3_client::{Error, S3Client};
 use zip::ZipArchive;
 
 /// How many keys one pattern covers at most. This bounds memory and the duration of a request.
@@ -161,14 +161,12 @@ async fn inspect(
     volume: &str,
     pattern: &str,
 ) -> Result<ZipArchive<Cursor<Vec<u8>>>, Error> {
-    let mut request = ApiRequest::service(Method::GET, "minio/admin/v3/inspect-data")
-        .query("volume", volume)
-        .query("file", pattern);
-    request.response_len_max = RESPONSE_LEN_MAX;
-    let response = client.send(&request).await?;
+    let (bucket, key) = (volume.to_owned(), pattern.to_owned());
+    let call = client.call(Inspect { bucket, key });
+    let body = call.response_len_max(RESPONSE_LEN_MAX).await?;
     let parse = || {
         // A format version and the key precede the encrypted archive.
-        let (key, ciphertext) = response.body.strip_prefix(&[1])?.split_first_chunk()?;
+        let (key, ciphertext) = body.strip_prefix(&[1])?.split_first_chunk()?;
         ZipArchive::new(Cursor::new(
             decrypt_with_one_time_key(key, ciphertext)?.to_vec(),
         ))

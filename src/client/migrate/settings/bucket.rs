@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use admin_types::buckets::BucketQuota;
+use admin_types::routes::{ExportBuckets, GetQuota, SetQuota};
 use auth::{Policy, Statements, normalize_policy};
 use bucket_settings::{
     Destination, Documents, SettingKind, Update, block_public_access, deny_all_bucket_policy,
 };
 use futures_util::{StreamExt, TryStreamExt, stream};
 use http::Method;
-use s3_client::{AdminRequest, ApiRequest, Error, S3Client, ServerKind, child_text};
+use s3_client::{ApiRequest, Error, S3Client, ServerKind, child_text};
 use s3_types::{Document, Element, Encryption, EventFilter, EventName, S3Error, TagSet, TagTarget};
 use serde_json::{Value, json};
 use types::BucketName;
@@ -44,20 +45,22 @@ fn request(method: Method, bucket: &str, kind: SettingKind) -> ApiRequest {
 
 /// Returns a setting's document, or `""` if it is not set.
 async fn fetch(client: &S3Client, bucket: &str, kind: SettingKind) -> Result<String, Error> {
-    let body = if kind == SettingKind::Quota {
-        let request = AdminRequest::new(client, Method::GET, "get-bucket-quota");
-        request.query("bucket", bucket).read_bytes().await
+    let response = if kind == SettingKind::Quota {
+        let request = GetQuota {
+            bucket: bucket.to_owned(),
+            with_usage: false,
+        };
+        client.call(request).response().await
     } else {
-        let response = client.send(&request(Method::GET, bucket, kind)).await;
-        response.map(|response| response.body)
+        client.send(&request(Method::GET, bucket, kind)).await
     };
-    let text = match body {
+    let text = match response {
         Err(error)
             if matches!(error.status(), Some(404 | 501)) && error.code() != "NoSuchBucket" =>
         {
             return Ok(String::new());
         }
-        body => String::from_utf8(body?.into()).ok(),
+        response => String::from_utf8(response?.body.into()).ok(),
     };
     let text = text.filter(|text| !text.is_empty());
     text.ok_or_else(|| Error::InvalidResponse(format!("{}/{bucket}", client.name())))
@@ -80,8 +83,10 @@ async fn fetch_all(
         }
         return Ok(documents);
     }
-    let request = AdminRequest::new(client, Method::GET, "export-bucket-metadata");
-    let archive = request.query("bucket", bucket).read_bytes().await?;
+    let request = ExportBuckets {
+        bucket: Some(bucket.to_owned()),
+    };
+    let archive = client.call(request).await?;
     let invalid = |_| Error::InvalidResponse(format!("{}/{bucket}", client.name()));
     for (path, file) in unpack(&archive).map_err(invalid)? {
         let kind = path.rsplit('/').next().and_then(SettingKind::from_file);
@@ -355,8 +360,8 @@ async fn write(
         let mut quota: BucketQuota = serde_json::from_str(&document).unwrap_or_default();
         // Without the field, the bucket would keep its object limit.
         quota.objects.get_or_insert(0);
-        let request = AdminRequest::new(client, Method::PUT, "set-bucket-quota");
-        return request.query("bucket", bucket).json(&quota).send().await;
+        let bucket = bucket.to_owned();
+        return client.call_with(SetQuota { bucket }, &quota).await;
     }
     let request = request(Method::PUT, bucket, kind).body(document);
     client.send(&request.with_content_md5()).await.map(drop)

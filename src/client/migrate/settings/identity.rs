@@ -6,9 +6,9 @@ use std::io::{self, Read};
 use admin_types::iam::SERVICE_ACCOUNT_LIFETIME_MS;
 use admin_types::iam_archive::{SHARE_LINKS, archive_path};
 use admin_types::links::LINK_ACCOUNT_NAME;
+use admin_types::routes::{ExportIam, GetServiceAccount};
 use auth::{Policy, Statements, built_in, normalize_policy};
-use http::Method;
-use s3_client::{AdminRequest, Error, S3Client, array_items, now, str_field};
+use s3_client::{Error, S3Client, array_items, now, str_field};
 use s3_types::{iso8601, parse_iso8601};
 use serde_json::{Map, Value, json};
 use zip::ZipArchive;
@@ -93,8 +93,7 @@ pub(super) async fn read(
     root: &str,
     is_source: bool,
 ) -> Result<BTreeMap<Setting, Entry>, Error> {
-    let request = AdminRequest::new(client, Method::GET, "export-iam");
-    let archive = request.read_bytes().await?;
+    let archive = client.call(ExportIam).await?;
     let invalid = |_| Error::InvalidResponse(format!("{}: export-iam", client.name()));
     let mut files = unpack(&archive).map_err(invalid)?;
     if let Some(file) = files.get_mut(&IdentityKind::AccessKey.file()) {
@@ -113,9 +112,8 @@ async fn add_expirations(client: &S3Client, file: &mut Vec<u8>) -> Result<(), Er
         if let Some(fields) = key.as_object_mut()
             && !fields.contains_key("expiration")
         {
-            let request = AdminRequest::new(client, Method::GET, "info-service-account");
-            let request = request.query("accessKey", name);
-            let info: Value = request.read_encrypted_json().await?;
+            let access_key = name.clone();
+            let info = client.call(GetServiceAccount { access_key }).json().await?;
             fields.insert("expiration".to_owned(), info["expiration"].clone());
         }
     }

@@ -3,11 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Cursor, Write};
 
+use admin_types::access_keys::UpdateServiceAccountRequest;
 use admin_types::iam::UpdateGroupRequest;
 use admin_types::iam_archive::IamImportReport;
+use admin_types::routes::parameters::AccountStatus;
+use admin_types::routes::{
+    ImportIamWithReport, RemovePolicy, RemoveServiceAccount, RemoveUser, SetGroupStatus,
+    SetUserStatus, UpdateGroup, UpdateServiceAccount,
+};
 use auth::built_in;
-use http::Method;
-use s3_client::{AdminRequest, Error, S3Client, ServerKind};
+use s3_client::{Error, Pending, S3Client, ServerKind};
 use serde_json::{Value, json};
 use zip::ZipWriter;
 use zip::result::ZipResult;
@@ -117,16 +122,21 @@ pub(super) async fn complete(
                     add(leave_group(client, name, left));
                 }
                 if has_other_status {
-                    let request = AdminRequest::new(client, Method::PUT, "set-group-status");
-                    add(request
-                        .query("group", name)
-                        .query("status", status(&wanted)));
+                    let status = match status(&wanted) {
+                        "disabled" => AccountStatus::Disabled,
+                        _ => AccountStatus::Enabled,
+                    };
+                    let group = name.to_owned();
+                    add(client.call(SetGroupStatus { group, status }).send());
                 }
             }
             IdentityKind::AccessKey if has_other_status && status(&wanted) == "disabled" => {
-                let request = AdminRequest::new(client, Method::POST, "update-service-account");
-                let request = request.query("accessKey", name);
-                add(request.encrypted_json(&json!({ "newStatus": "off" }))?);
+                let access_key = name.to_owned();
+                let mut update = UpdateServiceAccountRequest::default();
+                update.attributes.status = Some("off".to_owned());
+                add(client
+                    .call_with(UpdateServiceAccount { access_key }, &update)
+                    .send());
             }
             _ => {}
         }
@@ -150,8 +160,8 @@ pub(super) async fn shut_out(
     let client = &*context.target;
     let mut left = Vec::new();
     for name in users {
-        let request = AdminRequest::new(client, Method::PUT, "set-user-status");
-        let request = request.query("accessKey", name).query("status", "disabled");
+        let (access_key, status) = (name.clone(), AccountStatus::Disabled);
+        let request = client.call(SetUserStatus { access_key, status }).send();
         left.extend(send(context, IdentityKind::User, name, request).await?);
         let message = "is disabled on the target, where a rejected change leaves it more access";
         let subject = Setting::Identity(IdentityKind::User, name.clone());
@@ -171,9 +181,9 @@ async fn send(
     context: &Context,
     kind: IdentityKind,
     name: &str,
-    request: AdminRequest<'_>,
+    request: Pending<'_>,
 ) -> Result<Option<String>, Error> {
-    match request.send().await {
+    match request.await {
         Err(error) if error.code().starts_with("XMinioAdminNoSuch") => Ok(None),
         Err(error) if is_rejection(&error) => {
             let subject = Setting::Identity(kind, name.to_owned()).to_string();
@@ -201,9 +211,9 @@ pub(crate) async fn import_files(
         Ok(archive.finish()?.into_inner())
     };
     let archive = pack().map_err(|error| Error::Source(error.into()))?;
-    let request = AdminRequest::new(&context.target, Method::PUT, "import-iam-v2");
+    let call = context.target.call_raw(ImportIamWithReport, archive);
     let reporter = &context.reporter;
-    let response: Value = match request.raw_body(archive).read_json().await {
+    let response: Value = match call.read_as().await {
         Err(error) if is_rejection(&error) => {
             reporter.report(FindingKind::Failure, "identities", error);
             return Ok(false);
@@ -222,25 +232,24 @@ pub(crate) async fn import_files(
 }
 
 /// Builds the request that removes `members` from a group, or the empty group if there are none.
-fn leave_group<'a>(
-    client: &'a S3Client,
-    group: &str,
-    members: BTreeSet<String>,
-) -> AdminRequest<'a> {
-    AdminRequest::new(client, Method::PUT, "update-group-members").json(&UpdateGroupRequest {
+fn leave_group<'a>(client: &'a S3Client, group: &str, members: BTreeSet<String>) -> Pending<'a> {
+    let body = UpdateGroupRequest {
         group: group.to_owned(),
         members: Some(members),
         is_remove: true,
         ..UpdateGroupRequest::default()
-    })
+    };
+    client.call_with(UpdateGroup, &body).send()
 }
 
-fn remove<'a>(client: &'a S3Client, kind: IdentityKind, name: &str) -> AdminRequest<'a> {
-    let (route, parameter) = match kind {
-        IdentityKind::Group => return leave_group(client, name, BTreeSet::new()),
-        IdentityKind::User => ("remove-user", "accessKey"),
-        IdentityKind::Policy => ("remove-canned-policy", "name"),
-        _ => ("delete-service-account", "accessKey"),
-    };
-    AdminRequest::new(client, Method::DELETE, route).query(parameter, name)
+fn remove<'a>(client: &'a S3Client, kind: IdentityKind, name: &str) -> Pending<'a> {
+    let name = name.to_owned();
+    match kind {
+        IdentityKind::Group => leave_group(client, &name, BTreeSet::new()),
+        IdentityKind::User => client.call(RemoveUser { access_key: name }).send(),
+        IdentityKind::Policy => client.call(RemovePolicy { name }).send(),
+        _ => client
+            .call(RemoveServiceAccount { access_key: name })
+            .send(),
+    }
 }

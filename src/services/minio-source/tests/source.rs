@@ -8,14 +8,13 @@ use std::io::Cursor;
 use std::path::PathBuf;
 use std::sync::Arc;
 
+use admin_types::routes::{ExportIam, GetQuota};
 use auth::{SecretKey, Statements, deny_all_policy, normalize_policy};
 use futures_util::TryStreamExt;
 use http::{HeaderMap, Method};
 use minio_drives::{Deployment, DriveFiles, LocalDrive, Secrets};
 use minio_source::{Obstacle, Options, Source, Survey};
-use s3_client::{
-    AdminRequest, ApiRequest, Error, ListKind, ListQuery, ListedVersion, S3Client, VersionLister,
-};
+use s3_client::{ApiRequest, Error, ListKind, ListQuery, ListedVersion, S3Client, VersionLister};
 use s3_types::Element;
 use serde_json::{Value, json};
 use tempfile::TempDir;
@@ -90,8 +89,8 @@ impl Fixture {
     /// Returns the files of the export by name, such as `users`.
     async fn export_iam(&self) -> Result<Value, Error> {
         let client = self.client().await;
-        let request = AdminRequest::new(&client, Method::GET, "export-iam");
-        let mut archive = zip::ZipArchive::new(Cursor::new(request.read_bytes().await?)).unwrap();
+        let archive = client.call(ExportIam).await?;
+        let mut archive = zip::ZipArchive::new(Cursor::new(archive)).unwrap();
         let mut files = json!({});
         for index in 0..archive.len() {
             let file = archive.by_index(index).unwrap();
@@ -103,12 +102,18 @@ impl Fixture {
 }
 
 async fn setting(client: &S3Client, bucket: &str, name: &str) -> Result<Option<String>, Error> {
-    let request = match name {
-        "quota" => ApiRequest::service(Method::GET, "minio/admin/v3/get-bucket-quota")
-            .query("bucket", bucket),
-        _ => ApiRequest::new(Method::GET, bucket, "").query(name, ""),
+    let response = if name == "quota" {
+        let request = GetQuota {
+            bucket: bucket.to_owned(),
+            with_usage: false,
+        };
+        client.call(request).response().await
+    } else {
+        client
+            .send(&ApiRequest::new(Method::GET, bucket, "").query(name, ""))
+            .await
     };
-    match client.send(&request).await {
+    match response {
         Err(error) if error.is_not_found() => Ok(None),
         response => Ok(Some(String::from_utf8(response?.body.into()).unwrap())),
     }

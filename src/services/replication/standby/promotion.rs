@@ -6,11 +6,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin_types::routes::GetStandbyStatus;
 use admin_types::standby::{PROMOTION_HEADER, Promotion};
 use cluster_state::{Command, PrimarySite, SiteChange, StandbySite};
 use futures_util::future::BoxFuture;
-use http::Method;
-use s3_client::{AdminRequest, Responder};
+use s3_client::Responder;
 use tokio::time::{sleep, timeout};
 
 use crate::remote::{CHECK_TIMEOUT, connect, url_of};
@@ -74,8 +74,7 @@ impl Replicator {
 
     async fn fetch_promotion(&self, site: &StandbySite) -> Option<Promotion> {
         let client = connect(&site.config, &self.tls, Responder::WithRequestId).ok()?;
-        let request = AdminRequest::new(&client, Method::GET, "standby/status");
-        let error = request.send().await.err()?;
+        let error = client.call(GetStandbyStatus).send().await.err()?;
         serde_json::from_str(error.header(PROMOTION_HEADER)).ok()
     }
 

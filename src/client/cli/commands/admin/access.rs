@@ -3,12 +3,12 @@
 use std::path::{Path, PathBuf};
 
 use admin_types::access::{
-    AccessCheck, AccessCheckRequest, AccessCheckResponse, BucketAccessList, CallerInfo,
-    ExplainRequest, Explanation, LocationAccess, PolicyValidation, StatementOutcome,
+    AccessCheck, AccessCheckRequest, ExplainRequest, Explanation, LocationAccess, StatementOutcome,
+};
+use admin_types::routes::{
+    CheckAccess, DescribeCaller, ExplainAccess, ListBucketAccess, ValidatePolicy,
 };
 use clap::{Args, Subcommand};
-use http::Method;
-use s3_client::AdminRequest;
 use serde_json::json;
 
 use crate::error::Error;
@@ -81,8 +81,7 @@ pub(crate) struct ExplainArgs {
 impl WhoamiArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
         let client = session.client(&session.parse_remote(&self.alias)?.alias)?;
-        let request = AdminRequest::new(&client, Method::GET, "whoami");
-        let (caller, json): (CallerInfo, _) = request.read_document().await?;
+        let (caller, json) = client.call(DescribeCaller).document().await?;
         let mut fields = vec![
             ("User:", format!("{} ({})", caller.user, caller.provider)),
             ("Access key:", caller.access_key),
@@ -115,10 +114,11 @@ impl ValidateArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
         let path = session.parse_remote(&self.path)?;
         let client = session.client(&path.alias)?;
-        let request = AdminRequest::new(&client, Method::POST, "validate-policy")
-            .query("bucket", &path.bucket)
-            .raw_body(read_policy(&self.file)?.into_bytes());
-        let (result, json): (PolicyValidation, _) = request.read_document().await?;
+        let request = ValidatePolicy {
+            bucket: Some(path.bucket),
+        };
+        let text = read_policy(&self.file)?;
+        let (result, json) = client.call_raw(request, text.into()).document().await?;
         let line = match result.error {
             Some(error) => return Err(Error::Usage(format!("{}: {error}", self.file.display()))),
             None if result.public => "The policy is valid. It grants public access.",
@@ -158,8 +158,7 @@ impl ExplainArgs {
                 .insert(name, read_policy(Path::new(&file))?);
         }
         let client = session.client(&path.alias)?;
-        let request = AdminRequest::new(&client, Method::POST, "access/explain").json(&body);
-        let (explanation, json) = request.read_document().await?;
+        let (explanation, json) = client.call_with(ExplainAccess, &body).document().await?;
         session
             .output
             .print(json, describe_explanation(explanation))
@@ -172,11 +171,8 @@ async fn check(session: &Session, path: &RemotePath, actions: &[String]) -> Resu
         .iter()
         .map(|action| build_check(path, action))
         .collect();
-    let request = AdminRequest::new(&client, Method::POST, "access/check");
-    let response: AccessCheckResponse = request
-        .json(&AccessCheckRequest { checks })
-        .read_json()
-        .await?;
+    let body = AccessCheckRequest { checks };
+    let response = client.call_with(CheckAccess, &body).await?;
     for (action, allowed) in actions.iter().zip(response.allowed) {
         let line = format!("{action}: {}", if allowed { "allowed" } else { "denied" });
         session
@@ -188,11 +184,8 @@ async fn check(session: &Session, path: &RemotePath, actions: &[String]) -> Resu
 
 async fn list(session: &Session, path: &RemotePath) -> Result<(), Error> {
     let client = session.client(&path.alias)?;
-    let request = AdminRequest::new(&client, Method::GET, "access/bucket");
-    let (list, json): (BucketAccessList, _) = request
-        .query("bucket", &path.bucket)
-        .read_document()
-        .await?;
+    let bucket = path.bucket.clone();
+    let (list, json) = client.call(ListBucketAccess { bucket }).document().await?;
     let mut lines = vec![format!("{:20} ACCESS", "USER")];
     for entry in &list.entries {
         let user = entry.user.as_deref().unwrap_or("(anonymous)");

@@ -2,12 +2,16 @@
 
 use std::io::stdin;
 
-use admin_types::config::{ConfigHelp, ConfigHistoryEntry};
+use admin_types::config::ConfigHelp;
+use admin_types::routes::body::{Empty, Json};
+use admin_types::routes::{
+    ClearSettingsHistory, ExportSettings, GetSettings, GetSettingsHelp, ImportSettings,
+    ListSettingsHistory, ResetSettings, RestoreSettings, SetSettings,
+};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::{Args, Subcommand};
-use http::Method;
-use s3_client::{AdminRequest, S3Client};
+use s3_client::{Call, S3Client};
 use s3_types::{http_date, parse_iso8601};
 use serde_json::{Value, json};
 
@@ -85,12 +89,6 @@ pub(crate) struct Confirmation {
     force: bool,
 }
 
-impl Confirmation {
-    fn request<'a>(&self, client: &'a S3Client, method: Method, path: &str) -> AdminRequest<'a> {
-        AdminRequest::new(client, method, path).query("force", &self.force.to_string())
-    }
-}
-
 /// Identifies a configuration subsystem.
 #[derive(Args)]
 pub(crate) struct SubsystemArgs {
@@ -120,22 +118,20 @@ impl ConfigCommand {
             Self::Set {
                 subsystem,
                 settings,
-                confirmation,
+                confirmation: Confirmation { force },
                 ..
             } if !settings.is_empty() => {
                 let line = subsystem.config_line(&quote_settings(&settings)?);
-                let request = confirmation.request(&client, Method::PUT, "set-config-kv");
-                send(session, request, &line).await?;
+                send(session, client.call_with(SetSettings { force }, &line)).await?;
                 print_applied(session)
             }
             Self::Reset {
                 subsystem,
                 keys,
-                confirmation,
+                confirmation: Confirmation { force },
             } if subsystem.name.is_some() => {
                 let line = subsystem.config_line(&keys);
-                let request = confirmation.request(&client, Method::DELETE, "del-config-kv");
-                send(session, request, &line).await?;
+                send(session, client.call_with(ResetSettings { force }, &line)).await?;
                 let message = format!("'{line}' is successfully reset.");
                 session.output.print(json!({}), message)
             }
@@ -143,39 +139,38 @@ impl ConfigCommand {
                 subsystem,
                 env: true,
                 ..
-            } => print_help(session, subsystem.help_request(&client).query("env", "")).await,
+            } => print_help(session, subsystem.help_call(&client).or_query("env", "")).await,
             Self::Get(subsystem) | Self::Set { subsystem, .. } | Self::Reset { subsystem, .. } => {
-                print_help(session, subsystem.help_request(&client)).await
+                print_help(session, subsystem.help_call(&client)).await
             }
             Self::History { clear: true, .. } => {
-                let clear = AdminRequest::new(&client, Method::DELETE, "clear-config-history-kv");
-                clear.query("restoreId", "all").send().await?;
+                let id = "all".to_owned();
+                client.call(ClearSettingsHistory { id }).await?;
                 let message = "Cleared the configuration history.";
                 session.output.print(json!({ "entries": null }), message)
             }
             Self::History { count, .. } => print_history(session, &client, count).await,
             Self::Restore {
                 restore_id,
-                confirmation,
+                confirmation: Confirmation { force },
                 ..
             } => {
-                let restore =
-                    confirmation.request(&client, Method::PUT, "restore-config-history-kv");
-                restore.query("restoreId", &restore_id).send().await?;
+                let id = restore_id.clone();
+                let call = client.call(RestoreSettings { id, force });
+                call.or_query("force", "false").await?;
                 let record = json!({ "restoreID": restore_id });
                 session.output.print(record, "Restored the settings.")
             }
             Self::Export { .. } => {
-                let export = AdminRequest::new(&client, Method::GET, "config");
-                let text = export.read_encrypted_text().await?;
+                let text = client.call(ExportSettings).await?;
                 session
                     .output
                     .print(json!({ "value": STANDARD.encode(&text) }), text.trim_end())
             }
             Self::Import { confirmation, .. } => {
+                let force = confirmation.force;
                 let text = support::read_text(stdin()).map_err(Error::Input)?;
-                let request = confirmation.request(&client, Method::PUT, "config");
-                send(session, request, &text).await?;
+                send(session, client.call_with(ImportSettings { force }, &text)).await?;
                 print_applied(session)
             }
         }
@@ -184,9 +179,11 @@ impl ConfigCommand {
 
 impl SubsystemArgs {
     /// Builds a request that lists the subsystem's settings, or all subsystems if none is named.
-    fn help_request<'a>(&self, client: &'a S3Client) -> AdminRequest<'a> {
-        let request = AdminRequest::new(client, Method::GET, "help-config-kv").query("key", "");
-        request.query("subSys", self.name.as_deref().unwrap_or_default())
+    fn help_call<'a>(&self, client: &'a S3Client) -> Call<'a, Json<ConfigHelp>> {
+        client.call(GetSettingsHelp {
+            subsystem: self.name.clone().unwrap_or_default(),
+            ..Default::default()
+        })
     }
 
     /// Joins the subsystem name and `words` into one configuration line.
@@ -198,17 +195,16 @@ impl SubsystemArgs {
 }
 
 async fn get(session: &Session, client: &S3Client, subsystem: &str) -> Result<(), Error> {
-    let get = AdminRequest::new(client, Method::GET, "get-config-kv").query("key", subsystem);
-    let text = get.read_encrypted_text().await?;
+    let key = subsystem.to_owned();
+    let text = client.call(GetSettings { key }).await?;
     let config: Vec<Value> = text.lines().filter_map(parse_config_line).collect();
     session
         .output
         .print(json!({ "config": config }), text.trim_end())
 }
 
-async fn send(session: &Session, request: AdminRequest<'_>, text: &str) -> Result<(), Error> {
-    let send = request.encrypted_text(text)?;
-    session.warn(&send.read_warning().await?);
+async fn send(session: &Session, call: Call<'_, Empty>) -> Result<(), Error> {
+    session.warn(&call.or_query("force", "false").warning().await?);
     Ok(())
 }
 
@@ -251,8 +247,8 @@ pub(crate) fn quote_settings(settings: &[String]) -> Result<Vec<String>, Error> 
     settings.iter().map(quote).collect()
 }
 
-async fn print_help(session: &Session, request: AdminRequest<'_>) -> Result<(), Error> {
-    let (help, json): (ConfigHelp, _) = request.read_document().await?;
+async fn print_help(session: &Session, call: Call<'_, Json<ConfigHelp>>) -> Result<(), Error> {
+    let (help, json) = call.document().await?;
     let lines = help.keys_help.iter();
     let lines = lines.map(|key| format!("{:<31} {}", key.key, key.description));
     session.output.print(
@@ -262,10 +258,10 @@ async fn print_help(session: &Session, request: AdminRequest<'_>) -> Result<(), 
 }
 
 async fn print_history(session: &Session, client: &S3Client, count: u32) -> Result<(), Error> {
-    let request = AdminRequest::new(client, Method::GET, "list-config-history-kv");
-    let (revisions, _): (Vec<ConfigHistoryEntry>, _) = request
-        .query("count", &count.to_string())
-        .read_encrypted_document()
+    let count = Some(count.into());
+    let (revisions, _) = client
+        .call(ListSettingsHistory { count })
+        .document()
         .await?;
     let mut entries = Vec::new();
     let mut lines = Vec::new();

@@ -1,9 +1,9 @@
 //! `admin damage`: lists, reverts and deletes object versions that heal cannot repair.
 
-use admin_types::damage::{DamageEntry, DamageList, VersionSummary};
+use admin_types::damage::{DamageEntry, VersionSummary};
+use admin_types::routes::{DeleteDamage, ListDamage, RevertDamage};
 use clap::{Args, Subcommand};
-use http::Method;
-use s3_client::{AdminRequest, array_items};
+use s3_client::array_items;
 use serde_json::Value;
 
 use crate::error::Error;
@@ -44,12 +44,12 @@ impl DamageCommand {
         match self {
             Self::List { path } => list(&path, session).await,
             Self::Revert(target) => {
-                let (entry, json) = target.send("damage/revert", session).await?;
+                let (entry, json) = target.resolve(true, session).await?;
                 let line = format!("Reverted {} to {}.", name(&entry), previous(&entry));
                 session.output.print(json, line)
             }
             Self::Delete(target) => {
-                let (entry, json) = target.send("damage/delete", session).await?;
+                let (entry, json) = target.resolve(false, session).await?;
                 let line = format!("Deleted {}, {}.", name(&entry), summarize(&entry.version));
                 session.output.print(json, line)
             }
@@ -58,16 +58,32 @@ impl DamageCommand {
 }
 
 impl Target {
-    async fn send(&self, route: &str, session: &Session) -> Result<(DamageEntry, Value), Error> {
+    /// Reverts the version, or else deletes it.
+    async fn resolve(
+        &self,
+        is_revert: bool,
+        session: &Session,
+    ) -> Result<(DamageEntry, Value), Error> {
         let remote = session.parse_remote(&self.path)?;
         let client = session.client(&remote.alias)?;
-        Ok(AdminRequest::new(&client, Method::POST, route)
-            .query("bucket", &remote.bucket)
-            .query("key", &remote.key)
-            .query("versionId", self.version_id.as_deref().unwrap_or_default())
-            .query("force", &self.force.to_string())
-            .read_document()
-            .await?)
+        let (bucket, key, force) = (remote.bucket, remote.key, self.force);
+        let version = Some(self.version_id.clone().unwrap_or_default());
+        let call = if is_revert {
+            client.call(RevertDamage {
+                bucket,
+                key,
+                version,
+                force,
+            })
+        } else {
+            client.call(DeleteDamage {
+                bucket,
+                key,
+                version,
+                force,
+            })
+        };
+        Ok(call.or_query("force", "false").document().await?)
     }
 }
 
@@ -76,12 +92,12 @@ async fn list(path: &str, session: &Session) -> Result<(), Error> {
     let client = session.client(&remote.alias)?;
     let mut marker = String::new();
     loop {
-        let (page, json): (DamageList, _) = AdminRequest::new(&client, Method::GET, "damage/list")
-            .query("bucket", &remote.bucket)
-            .query("prefix", &remote.key)
-            .query("marker", &marker)
-            .read_document()
-            .await?;
+        let request = ListDamage {
+            bucket: Some(remote.bucket.clone()),
+            prefix: remote.key.clone(),
+            marker: Some(marker),
+        };
+        let (page, json) = client.call(request).document().await?;
         for (entry, json) in page.versions.iter().zip(array_items(&json["versions"])) {
             let detail = entry.error.clone().unwrap_or_else(|| {
                 let version = summarize(&entry.version);

@@ -1,10 +1,12 @@
 //! `admin decommission` and `admin rebalance`: MinIO's names for changes of the layout.
 
 use admin_types::jobs::JobKind;
-use admin_types::pools::{PoolRebalance, PoolStatus, RebalanceStatus};
+use admin_types::pools::{PoolRebalance, PoolStatus};
+use admin_types::routes::{
+    CancelDecommission, Decommission, GetRebalanceStatus, ListPools, StartRebalance, StopRebalance,
+};
 use clap::{Args, ValueEnum};
-use http::Method;
-use s3_client::{AdminRequest, S3Client, parse_document};
+use s3_client::{S3Client, parse_document};
 use serde_json::{Value, json};
 
 use crate::commands::admin::jobs::warn_if_paused;
@@ -40,13 +42,15 @@ impl DecommissionArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
         let client = session.client(&session.parse_remote(&self.alias)?.alias)?;
         let pool = self.pool.unwrap_or_default();
-        let path = match self.action {
-            DecommissionAction::Start => "pools/decommission",
-            DecommissionAction::Cancel => "pools/cancel",
+        match self.action {
+            DecommissionAction::Start => client.call(Decommission { pool: pool.clone() }).await?,
+            DecommissionAction::Cancel => {
+                client
+                    .call(CancelDecommission { pool: pool.clone() })
+                    .await?
+            }
             DecommissionAction::Status => return print_status(&pool, &client, session).await,
-        };
-        let request = AdminRequest::new(&client, Method::POST, path);
-        request.query("pool", &pool).send().await?;
+        }
         let action = value_name(&self.action);
         session.output.print(
             json!({ "pool": pool, "action": action }),
@@ -60,9 +64,8 @@ impl DecommissionArgs {
 /// Prints the status of `pool`, or of all pools if it is empty.
 async fn print_status(pool: &str, client: &S3Client, session: &Session) -> Result<(), Error> {
     warn_if_paused(session, client, JobKind::Relocation).await;
-    let request = AdminRequest::new(client, Method::GET, "pools/list");
     let mut is_found = pool.is_empty();
-    for json in request.read_json::<Vec<Value>>().await? {
+    for json in client.call(ListPools).read_as::<Vec<Value>>().await? {
         let status: PoolStatus = parse_document("pools/list", &json)?;
         if pool.is_empty() || status.cmdline == pool || pool.parse() == Ok(status.id) {
             is_found = true;
@@ -122,20 +125,17 @@ enum RebalanceAction {
 impl RebalanceArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
         let client = session.client(&session.parse_remote(&self.alias)?.alias)?;
-        let (path, outcome) = match self.action {
-            RebalanceAction::Start => ("rebalance/start", "started"),
-            RebalanceAction::Cancel => ("rebalance/stop", "stopped"),
+        let (request, outcome) = match self.action {
+            RebalanceAction::Start => (client.call(StartRebalance).send(), "started"),
+            RebalanceAction::Cancel => (client.call(StopRebalance).send(), "stopped"),
             RebalanceAction::Status => {
                 warn_if_paused(session, &client, JobKind::Relocation).await;
-                let request = AdminRequest::new(&client, Method::GET, "rebalance/status");
-                let (status, json): (RebalanceStatus, _) = request.read_document().await?;
+                let (status, json) = client.call(GetRebalanceStatus).document().await?;
                 let lines: Vec<String> = status.pools.iter().map(format_rebalance).collect();
                 return session.output.print(json, lines.join("\n"));
             }
         };
-        AdminRequest::new(&client, Method::POST, path)
-            .send()
-            .await?;
+        request.await?;
         let record = json!({ "action": value_name(&self.action) });
         session
             .output

@@ -6,9 +6,8 @@ use admin_types::events::{
     EventList, EventStatus, LogTargetStatus, PurgeResult, RetryResult, TargetStatus,
     UndeliveredEvent,
 };
+use admin_types::routes::{GetEventStatus, ListEvents, PurgeEvents, RetryEvents};
 use clap::{Args, Subcommand};
-use http::Method;
-use s3_client::AdminRequest;
 use serde_json::json;
 
 use super::info::{format_count, format_duration};
@@ -72,37 +71,34 @@ impl EventCommand {
             | Self::Purge { selection, .. } => &selection.alias,
         };
         let client = session.client(&session.parse_remote(alias)?.alias)?;
-        let select = |method, path, selection: &EventSelection, dead_letters: bool| {
-            let mut request = AdminRequest::new(&client, method, path).query("arn", &selection.arn);
-            if let Some(bucket) = &selection.bucket {
-                request = request.query("bucket", bucket);
-            }
-            if dead_letters {
-                request = request.query("dead-letters", "true");
-            }
-            request
-        };
         match &self {
             Self::Status { .. } => {
-                let request = AdminRequest::new(&client, Method::GET, "events/status");
-                let (status, record) = request.read_document().await?;
+                let (status, record) = client.call(GetEventStatus::default()).document().await?;
                 session.output.print(record, format_status(&status))
             }
             Self::Ls {
                 selection,
                 dead_letters,
             } => {
-                let request = select(Method::GET, "events/list", selection, *dead_letters);
-                let (list, record): (EventList, _) = request.read_document().await?;
+                let request = ListEvents {
+                    arn: selection.arn.clone(),
+                    bucket: selection.bucket.clone(),
+                    only_dead_letters: *dead_letters,
+                };
+                let (list, record) = client.call(request).document().await?;
                 warn_of_skipped_nodes(session, &list.unreachable_nodes);
                 session.output.print(record, format_list(&list))
             }
             Self::Retry { selection } => {
-                let request = select(Method::POST, "events/retry", selection, true);
+                let request = RetryEvents {
+                    arn: selection.arn.clone(),
+                    bucket: selection.bucket.clone(),
+                    only_dead_letters: true,
+                };
                 let RetryResult {
                     retried,
                     unreachable_nodes,
-                } = request.read_json().await?;
+                } = client.call(request).await?;
                 warn_of_skipped_nodes(session, &unreachable_nodes);
                 let arn = &selection.arn;
                 let line = format!("Queued {} for {arn} again.", format_count(retried, "event"));
@@ -115,11 +111,15 @@ impl EventCommand {
                 dead_letters,
                 ..
             } => {
-                let request = select(Method::POST, "events/purge", selection, *dead_letters);
+                let request = PurgeEvents {
+                    arn: selection.arn.clone(),
+                    bucket: selection.bucket.clone(),
+                    only_dead_letters: *dead_letters,
+                };
                 let PurgeResult {
                     purged,
                     unreachable_nodes,
-                } = request.read_json().await?;
+                } = client.call(request).await?;
                 warn_of_skipped_nodes(session, &unreachable_nodes);
                 let arn = &selection.arn;
                 let line = format!("Discarded {} of {arn}.", format_count(purged, "event"));

@@ -2,9 +2,8 @@
 
 use admin_types::fault_map::{FaultMap, MapDrive};
 use admin_types::info::Tolerance;
+use admin_types::routes::GetFaultMap;
 use clap::Args;
-use http::Method;
-use s3_client::AdminRequest;
 
 use crate::error::Error;
 use crate::session::Session;
@@ -26,19 +25,14 @@ impl FaultMapArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
         let path = session.parse_remote(&self.path)?;
         let client = session.client(&path.alias)?;
-        let mut request = AdminRequest::new(&client, Method::GET, "fault-tolerance");
-        for node in &self.node {
-            request = request.query("node", node);
-        }
-        for drive in &self.drive {
-            request = request.query("drive", drive);
-        }
-        if !path.bucket.is_empty() {
-            request = request
-                .query("bucket", &path.bucket)
-                .query("key", &path.key);
-        }
-        let (map, json) = request.read_document().await?;
+        let is_object = !path.bucket.is_empty();
+        let request = GetFaultMap {
+            nodes: self.node.into_iter().collect(),
+            drives: self.drive.into_iter().collect(),
+            bucket: is_object.then_some(path.bucket),
+            key: is_object.then_some(path.key),
+        };
+        let (map, json) = client.call(request).document().await?;
         session.output.print(json, describe(&map))
     }
 }

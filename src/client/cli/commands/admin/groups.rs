@@ -1,9 +1,10 @@
 //! `admin group`: manages IAM groups.
 
 use admin_types::iam::{GroupInfo, UpdateGroupRequest};
+use admin_types::routes::parameters::AccountStatus;
+use admin_types::routes::{GetGroup, ListGroups, SetGroupStatus, UpdateGroup};
 use clap::{Args, Subcommand};
-use http::Method;
-use s3_client::{AdminRequest, S3Client};
+use s3_client::S3Client;
 use serde_json::json;
 
 use crate::error::Error;
@@ -77,10 +78,7 @@ impl GroupCommand {
             }
             Self::List { alias } => {
                 let client = session.client(&session.parse_remote(&alias)?.alias)?;
-                let groups: Option<Vec<String>> = AdminRequest::new(&client, Method::GET, "groups")
-                    .read_json()
-                    .await?;
-                let groups = groups.unwrap_or_default();
+                let (groups, _) = client.call(ListGroups).document().await?;
                 if groups.is_empty() {
                     session
                         .output
@@ -91,8 +89,8 @@ impl GroupCommand {
                         .print(json!({ "groups": groups }), groups.join("\n"))
                 }
             }
-            Self::Enable(group) => set_status(session, &group, "enabled").await,
-            Self::Disable(group) => set_status(session, &group, "disabled").await,
+            Self::Enable(group) => set_status(session, &group, AccountStatus::Enabled).await,
+            Self::Disable(group) => set_status(session, &group, AccountStatus::Disabled).await,
         }
     }
 }
@@ -111,10 +109,7 @@ async fn update_members(
         group_status: "enabled".to_owned(),
         is_remove: remove,
     };
-    AdminRequest::new(&client, Method::PUT, "update-group-members")
-        .json(&document)
-        .send()
-        .await?;
+    client.call_with(UpdateGroup, &document).await?;
     let names = members.join(",");
     let line = match (remove, members.is_empty()) {
         (false, _) => format!("Added members `{names}` to group `{name}` successfully."),
@@ -126,15 +121,16 @@ async fn update_members(
         .print(json!({ "groupName": name, "members": members }), line)
 }
 
-async fn set_status(session: &Session, group: &GroupArgs, status: &str) -> Result<(), Error> {
+async fn set_status(
+    session: &Session,
+    group: &GroupArgs,
+    status: AccountStatus,
+) -> Result<(), Error> {
     let client = session.client(&session.parse_remote(&group.alias)?.alias)?;
     let name = &group.name;
-    let request = AdminRequest::new(&client, Method::PUT, "set-group-status");
-    request
-        .query("group", name)
-        .query("status", status)
-        .send()
-        .await?;
+    let group = name.clone();
+    client.call(SetGroupStatus { group, status }).await?;
+    let status = status.as_str();
     let record = json!({ "groupName": name, "groupStatus": status });
     session
         .output
@@ -142,8 +138,8 @@ async fn set_status(session: &Session, group: &GroupArgs, status: &str) -> Resul
 }
 
 async fn get_group(client: &S3Client, name: &str) -> Result<GroupInfo, Error> {
-    let request = AdminRequest::new(client, Method::GET, "group").query("group", name);
-    Ok(request.read_document().await?.0)
+    let group = name.to_owned();
+    Ok(client.call(GetGroup { group }).document().await?.0)
 }
 
 /// Returns the names of the policies attached to a group.

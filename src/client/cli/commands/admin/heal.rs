@@ -7,9 +7,9 @@ use admin_types::heal::{
     NORMAL_SCAN,
 };
 use admin_types::jobs::JobKind;
+use admin_types::routes::{GetBackgroundHealStatus, Heal};
 use clap::Args;
-use http::Method;
-use s3_client::{AdminRequest, S3Client};
+use s3_client::S3Client;
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
@@ -61,10 +61,9 @@ impl HealArgs {
             warn_if_paused(session, &client, JobKind::Heal).await;
             return self.print_background_status(session, &client).await;
         }
-        let path = match (target.bucket.as_str(), target.key.as_str()) {
-            ("", _) => "heal/".to_owned(),
-            (bucket, "") => format!("heal/{bucket}"),
-            (bucket, key) => format!("heal/{bucket}/{key}"),
+        let scope = match (target.bucket.as_str(), target.key.as_str()) {
+            (bucket @ "", _) | (bucket, "") => bucket.to_owned(),
+            (bucket, key) => format!("{bucket}/{key}"),
         };
         let is_deep = self.scan == "deep";
         let options = HealOptions {
@@ -74,17 +73,22 @@ impl HealArgs {
             remove: Some(self.remove),
             recreate: Some(false),
         };
-        let mut request = AdminRequest::new(&client, Method::POST, &path).json(&options);
+        let call = |token: Option<&str>| {
+            let request = Heal {
+                scope: scope.clone(),
+                token: token.map(str::to_owned),
+                force_start: self.force_start && !self.force_stop && token.is_none(),
+                force_stop: self.force_stop,
+            };
+            client.call_with(request, &options)
+        };
         if self.force_stop {
-            request.query("forceStop", "true").send().await?;
+            call(None).send().await?;
             return session
                 .output
                 .print(json!({ "alias": self.path }), "Heal stopped.");
         }
-        if self.force_start {
-            request = request.query("forceStart", "true");
-        }
-        let token = request.read_document::<HealJob>().await?.0.client_token;
+        let token = call(None).document_as::<HealJob>().await?.0.client_token;
         warn_if_paused(session, &client, JobKind::ManualHeal).await;
         let mut scanned = 0_usize;
         let mut objects = 0_usize;
@@ -93,8 +97,7 @@ impl HealArgs {
         let mut size = 0_u64;
         let started = Instant::now();
         loop {
-            let poll = AdminRequest::new(&client, Method::POST, &path).query("clientToken", &token);
-            let (status, _): (HealStatus, _) = poll.json(&options).read_document().await?;
+            let (status, _) = call(Some(&token)).document_as::<HealStatus>().await?;
             for item in &status.items {
                 scanned += 1;
                 if item.kind == "object" {
@@ -173,8 +176,7 @@ impl HealArgs {
 async fn fetch_background_status(
     client: &S3Client,
 ) -> Result<(BackgroundHealStatus, Value), Error> {
-    let request = AdminRequest::new(client, Method::POST, "background-heal/status");
-    Ok(request.read_document().await?)
+    Ok(client.call(GetBackgroundHealStatus).document().await?)
 }
 
 /// Returns a line that names the offline drives, or an empty string if there are none.

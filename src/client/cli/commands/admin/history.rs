@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use admin_types::history::MetricsHistory;
+use admin_types::routes::GetMetricsHistory;
 use clap::Args;
-use http::Method;
-use s3_client::AdminRequest;
 use types::Timestamp;
 
 use crate::commands::parse_duration;
@@ -41,11 +40,9 @@ pub(crate) struct HistoryArgs {
 impl HistoryArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
         let client = session.client(&session.parse_remote(&self.alias)?.alias)?;
-        let history: MetricsHistory = AdminRequest::new(&client, Method::GET, "metrics-history")
-            .query("seconds", &self.last.as_secs().to_string())
-            .query("node", &self.node.unwrap_or_default())
-            .read_json()
-            .await?;
+        let seconds = Some(self.last.as_secs());
+        let node = Some(self.node.unwrap_or_default());
+        let history = client.call(GetMetricsHistory { seconds, node }).await?;
         for node in &history.unreachable {
             Output::print_warning(
                 &session.program,

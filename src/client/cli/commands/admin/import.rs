@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use admin_types::import::{ImportFinding, ImportList, ImportPhase, ImportStatus};
+use admin_types::routes::{AcceptImport, FreeImport, GetImportStatus, RepeatImport};
 use clap::Subcommand;
-use http::Method;
-use s3_client::{AdminRequest, S3Client};
+use s3_client::S3Client;
 use serde_json::Value;
 use tokio::time::sleep;
 
@@ -63,29 +63,33 @@ impl ImportCommand {
         | Self::Free { alias, .. }) = &self;
         let alias = session.parse_remote(alias)?.alias;
         let client = session.client(&alias)?;
-        let post = |path| AdminRequest::new(&client, Method::POST, path);
-        let request = match &self {
+        let call = match &self {
             Self::Status { .. } => {
-                let (status, json) = read_status(&client).await?;
+                let (status, json) = client.call(GetImportStatus).document().await?;
                 return session.output.print(json, describe(&status, &alias));
             }
-            Self::Accept { id, .. } => post("import/accept").query("list", id),
-            Self::Repeat {
+            Self::Accept { id, .. } => client.call(AcceptImport { list: id.clone() }),
+            &Self::Repeat {
                 apply_lifecycle,
                 accept_differences,
                 ..
-            } => post("import/repeat")
-                .query("apply-lifecycle", &apply_lifecycle.to_string())
-                .query("accept-differences", &accept_differences.to_string()),
+            } => client
+                .call(RepeatImport {
+                    apply_lifecycle,
+                    accept_differences,
+                })
+                .or_query("apply-lifecycle", "false")
+                .or_query("accept-differences", "false"),
             Self::Free { discard, yes, .. } => {
                 let warning = "this deletes MinIO's files, and leaves no way back to MinIO";
                 if !yes && !ask_to_continue(warning)? {
                     return Err(Error::Usage(format!("{warning}: confirm with --yes")));
                 }
-                post("import/free").query("discard", discard.as_deref().unwrap_or_default())
+                let discard = discard.clone().unwrap_or_default();
+                client.call(FreeImport { discard })
             }
         };
-        request.send().await?;
+        call.await?;
         let (status, json) = wait_for_result(&client).await?;
         session.output.print(json, describe(&status, &alias))?;
         if status.blocker.is_some() || status.phase.is_partial() {
@@ -95,17 +99,12 @@ impl ImportCommand {
     }
 }
 
-async fn read_status(client: &S3Client) -> Result<(ImportStatus, Value), s3_client::Error> {
-    let request = AdminRequest::new(client, Method::GET, "import/status");
-    request.read_document().await
-}
-
 /// Returns the status once the server has finished its work, or is blocked.
 async fn wait_for_result(client: &S3Client) -> Result<(ImportStatus, Value), s3_client::Error> {
     // The first reason may be that of an earlier attempt.
     let mut was_blocked = false;
     loop {
-        let (status, json) = read_status(client).await?;
+        let (status, json) = client.call(GetImportStatus).document().await?;
         let is_working = matches!(
             status.phase,
             ImportPhase::Importing | ImportPhase::Merging | ImportPhase::Freeing

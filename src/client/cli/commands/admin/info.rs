@@ -5,9 +5,9 @@ use std::time::Duration;
 use admin_types::info::{
     FaultTolerance, KeySourceStatus, NodeInfo, NodeReport, ServerInfo, ServiceStatus, Services,
 };
+use admin_types::routes::GetServerInfo;
 use clap::Args;
-use http::Method;
-use s3_client::{AdminRequest, parse_document};
+use s3_client::parse_document;
 use serde_json::{Value, json};
 
 use crate::commands::doctor::{format_finding, format_verdict};
@@ -31,9 +31,7 @@ pub(crate) struct InfoArgs {
 impl InfoArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
         let client = session.client(&session.parse_remote(&self.alias)?.alias)?;
-        let mut info: Value = AdminRequest::new(&client, Method::GET, "info")
-            .read_json()
-            .await?;
+        let mut info: Value = client.call(GetServerInfo).read_as().await?;
         if self.offline
             && let Some(Value::Array(nodes)) = info.get_mut("servers")
         {

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use admin_types::jobs::{ControlChange, JobKind, JobList, JobState, JobStatus, KindStatus};
+use admin_types::routes::{ControlJobs, ListJobs};
 use clap::{Args, Subcommand};
-use http::Method;
-use s3_client::{AdminRequest, S3Client};
+use s3_client::S3Client;
 use serde_json::json;
 
 use crate::commands::admin::info::format_duration;
@@ -105,10 +105,7 @@ impl JobsArgs {
             ),
         };
         let client = session.client(&session.parse_remote(&alias)?.alias)?;
-        AdminRequest::new(&client, Method::POST, "jobs")
-            .json(&change)
-            .send()
-            .await?;
+        client.call_with(ControlJobs, &change).await?;
         if let ControlChange::Pause { job: JobKind::Heal } = change {
             Output::print_warning(
                 &session.program,
@@ -122,10 +119,8 @@ impl JobsArgs {
 /// Warns if the work that a command reports on is paused. The caller may lack the permission, and
 /// the server may be MinIO, so errors are ignored.
 pub(crate) async fn warn_if_paused(session: &Session, client: &S3Client, job: JobKind) {
-    let list = AdminRequest::new(client, Method::GET, "jobs")
-        .read_json()
-        .await;
-    if list.is_ok_and(|list: JobList| list.controls.paused.contains(&job)) {
+    let list = client.call(ListJobs).await;
+    if list.is_ok_and(|list| list.controls.paused.contains(&job)) {
         let message = format!("The background job {job} is paused. See `admin jobs resume`.");
         Output::print_warning(&session.program, &message);
     }
@@ -133,9 +128,7 @@ pub(crate) async fn warn_if_paused(session: &Session, client: &S3Client, job: Jo
 
 async fn list(session: &Session, alias: &str) -> Result<(), Error> {
     let client = session.client(&session.parse_remote(alias)?.alias)?;
-    let list: JobList = AdminRequest::new(&client, Method::GET, "jobs")
-        .read_json()
-        .await?;
+    let list = client.call(ListJobs).await?;
     session.output.print(json!(list), format_list(&list))
 }
 

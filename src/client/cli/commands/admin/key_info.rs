@@ -2,10 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use admin_types::access_keys::{AccessKeyInfo, OidcProviderKeys, ServiceAccountList, UserKeys};
+use admin_types::access_keys::{AccessKeyInfo, OidcProviderKeys, UserKeys};
+use admin_types::routes::parameters::{KeyTypes, SessionRealm};
+use admin_types::routes::{
+    GetAccessKey, GetServiceAccount, GetSession, ListAccessKeys, ListLdapKeys, ListOidcKeys,
+    ListServiceAccounts,
+};
 use clap::Args;
-use http::Method;
-use s3_client::AdminRequest;
 use s3_types::parse_iso8601;
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
@@ -13,10 +16,13 @@ use serde_json::{Value, json};
 use crate::error::Error;
 use crate::session::Session;
 
-/// Admin API route that describes any access key. The next two each cover one type.
-pub(crate) const ACCESS_KEY_INFO: &str = "info-access-key";
-pub(crate) const SERVICE_ACCOUNT_INFO: &str = "info-service-account";
-pub(crate) const SESSION_INFO: &str = "temporary-account-info";
+/// The type of access key to describe. Each has its own route.
+#[derive(Clone, Copy)]
+pub(crate) enum KeyKind {
+    Any,
+    ServiceAccount,
+    Session,
+}
 
 /// Selects the access keys to list.
 #[derive(Args)]
@@ -45,9 +51,9 @@ pub(crate) struct ListKeysArgs {
 }
 
 impl ListKeysArgs {
-    /// Lists keys grouped by user. `idp` is `builtin`, `ldap` or `openid`.
-    pub(crate) async fn run(self, session: &Session, idp: &str) -> Result<(), Error> {
-        if idp == "openid" {
+    /// Lists keys grouped by user.
+    pub(crate) async fn run(self, session: &Session, idp: SessionRealm) -> Result<(), Error> {
+        if idp == SessionRealm::Openid {
             let (providers, json): (Vec<OidcProviderKeys>, _) = self.fetch(session, idp).await?;
             for (index, provider) in providers.iter().enumerate() {
                 let users = provider.users.iter();
@@ -69,15 +75,12 @@ impl ListKeysArgs {
     /// Lists service accounts with one request per user, which older servers also support.
     pub(crate) async fn run_flat(self, session: &Session) -> Result<(), Error> {
         if self.users.is_empty() || self.temp_only || self.users_only {
-            return self.run(session, "builtin").await;
+            return self.run(session, SessionRealm::Builtin).await;
         }
         let client = session.client(&session.parse_remote(&self.alias)?.alias)?;
         for user in &self.users {
-            let request = AdminRequest::new(&client, Method::GET, "list-service-accounts");
-            let (list, json): (ServiceAccountList, _) = request
-                .query("user", user)
-                .read_encrypted_document()
-                .await?;
+            let user = Some(user.clone());
+            let (list, json) = client.call(ListServiceAccounts { user }).document().await?;
             for (index, key) in list.accounts.iter().enumerate() {
                 let header = if index == 0 {
                     "   Access Key        | Expiry\n"
@@ -100,44 +103,45 @@ impl ListKeysArgs {
     async fn fetch<T: DeserializeOwned + Default>(
         &self,
         session: &Session,
-        idp: &str,
+        idp: SessionRealm,
     ) -> Result<(T, Value), Error> {
-        let provider = self.alias.split_once(':').filter(|_| idp == "openid");
+        let provider = self
+            .alias
+            .split_once(':')
+            .filter(|_| idp == SessionRealm::Openid);
         let alias = provider.map_or(self.alias.as_str(), |(alias, _)| alias);
         let client = session.client(&session.parse_remote(alias)?.alias)?;
-        let (path, users) = match idp {
-            "ldap" => ("idp/ldap/list-access-keys-bulk", "userDNs"),
-            "openid" => ("idp/openid/list-access-keys-bulk", "users"),
-            _ => ("list-access-keys-bulk", "users"),
+        let types = match (self.svcacc_only, self.temp_only, self.users_only) {
+            (true, ..) => KeyTypes::ServiceAccounts,
+            (_, true, _) => KeyTypes::Sessions,
+            (.., true) => KeyTypes::None,
+            _ => KeyTypes::All,
         };
-        let kind = match (self.svcacc_only, self.temp_only, self.users_only) {
-            (true, ..) => "svcacc-only",
-            (_, true, _) => "sts-only",
-            (.., true) => "users-only",
-            _ => "all",
-        };
-        let request = || {
-            let request = AdminRequest::new(&client, Method::GET, path).query("listType", kind);
-            let request = self
-                .users
-                .iter()
-                .fold(request, |request, user| request.query(users, user));
-            match provider {
-                Some((_, name)) => request.query("configName", name),
-                None => request.query("allConfigs", "true"),
-            }
+        let list = async |all| {
+            let users = self.users.iter().cloned().collect();
+            let call = match idp {
+                SessionRealm::Builtin => client.call(ListAccessKeys { users, all, types }),
+                SessionRealm::Ldap => client.call(ListLdapKeys { users, all, types }),
+                SessionRealm::Openid => {
+                    let request = ListOidcKeys {
+                        provider: provider.map(|(_, name)| name.to_owned()),
+                        all_providers: provider.is_none(),
+                        users,
+                        all,
+                        types,
+                    };
+                    return client.call(request).document_as::<T>().await;
+                }
+            };
+            call.or_query("allConfigs", "true").document_as().await
         };
         if self.users.is_empty() && !self.own {
-            match request()
-                .query("all", "true")
-                .read_encrypted_document()
-                .await
-            {
+            match list(true).await {
                 Err(error) if error.code() == "AccessDenied" && !self.all => {}
                 response => return Ok(response?),
             }
         }
-        Ok(request().read_encrypted_document().await?)
+        Ok(list(false).await?)
     }
 }
 
@@ -178,19 +182,23 @@ pub(crate) struct KeyInfoArgs {
 }
 
 impl KeyInfoArgs {
-    pub(crate) async fn run(self, session: &Session, path: &str) -> Result<(), Error> {
+    pub(crate) async fn run(self, session: &Session, kind: KeyKind) -> Result<(), Error> {
         let client = session.client(&session.parse_remote(&self.alias)?.alias)?;
         let show = async |name: &str| {
-            let request = |path| {
-                AdminRequest::new(&client, Method::GET, path)
-                    .query("accessKey", name)
-                    .read_encrypted_document()
+            let request = |kind| {
+                let access_key = name.to_owned();
+                let call = match kind {
+                    KeyKind::Any => client.call(GetAccessKey { access_key }),
+                    KeyKind::ServiceAccount => client.call(GetServiceAccount { access_key }),
+                    KeyKind::Session => client.call(GetSession { access_key }),
+                };
+                call.document()
             };
-            let (info, record) = match request(path).await {
+            let (info, record) = match request(kind).await {
                 // Older MinIO releases only have a separate route for each key type.
                 Err(error) if error.code() == "XMinioAdminVersionMismatch" => {
-                    match request(SERVICE_ACCOUNT_INFO).await {
-                        Err(error) => request(SESSION_INFO).await.map_err(|_| error),
+                    match request(KeyKind::ServiceAccount).await {
+                        Err(error) => request(KeyKind::Session).await.map_err(|_| error),
                         response => response,
                     }
                 }

@@ -4,19 +4,20 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use admin_types::access_keys::{
-    AddServiceAccountRequest, AddServiceAccountResponse, Credentials, ServiceAccountAttributes,
-    UpdateServiceAccountRequest,
+    AddServiceAccountRequest, Credentials, ServiceAccountAttributes, UpdateServiceAccountRequest,
+};
+use admin_types::routes::parameters::SessionRealm;
+use admin_types::routes::{
+    AddLdapServiceAccount, AddServiceAccount, RemoveServiceAccount, RevokeSessions,
+    UpdateServiceAccount,
 };
 use clap::{Args, Subcommand};
-use http::Method;
-use s3_client::{AdminRequest, S3Client, now};
+use s3_client::{S3Client, now};
 use s3_types::{iso8601, parse_iso8601};
 use serde_json::json;
 use types::Timestamp;
 
-use crate::commands::admin::key_info::{
-    ACCESS_KEY_INFO, KeyInfoArgs, ListKeysArgs, format_expiration,
-};
+use crate::commands::admin::key_info::{KeyInfoArgs, KeyKind, ListKeysArgs, format_expiration};
 use crate::commands::admin::policies::read_policy;
 use crate::commands::parse_duration;
 use crate::error::Error;
@@ -99,19 +100,16 @@ pub(crate) struct RevokeSessionsArgs {
 
 impl RevokeSessionsArgs {
     /// Revokes the sessions. `idp` is `builtin`, `ldap` or `openid`.
-    pub(crate) async fn revoke(&self, session: &Session, idp: &str) -> Result<(), Error> {
+    pub(crate) async fn revoke(&self, session: &Session, idp: SessionRealm) -> Result<(), Error> {
         let client = session.client(&session.parse_remote(&self.alias)?.alias)?;
         // For `openid`, omitting the user means all users, so `--self` must use `builtin`.
-        let idp = if self.own { "builtin" } else { idp };
-        let mut request = AdminRequest::new(&client, Method::POST, &format!("revoke-tokens/{idp}"));
-        request = match &self.token_type {
-            Some(kind) => request.query("tokenRevokeType", kind),
-            None => request.query("fullRevoke", "true"),
+        let request = RevokeSessions {
+            realm: if self.own { SessionRealm::Builtin } else { idp },
+            user: self.user.clone(),
+            revoke_type: self.token_type.clone(),
+            all_types: self.token_type.is_none(),
         };
-        if let Some(user) = &self.user {
-            request = request.query("user", user);
-        }
-        request.send().await?;
+        client.call(request).await?;
         let line = "Revoked the sessions successfully.";
         session.output.print(json!({ "user": self.user }), line)
     }
@@ -182,15 +180,11 @@ impl KeySettingsArgs {
 
 impl AccessKeyCommand {
     /// Runs the command for the users of `idp`, which is `builtin` or `ldap`.
-    pub(crate) async fn run(self, session: &Session, idp: &str) -> Result<(), Error> {
+    pub(crate) async fn run(self, session: &Session, idp: SessionRealm) -> Result<(), Error> {
         match self {
             Self::Create { alias, user, args } => {
-                let path = match idp {
-                    "ldap" => "idp/ldap/add-service-account",
-                    _ => "add-service-account",
-                };
                 let client = session.client(&session.parse_remote(&alias)?.alias)?;
-                create(session, &client, path, user, args).await
+                create(session, &client, idp, user, args).await
             }
             Self::Edit { key, settings } => {
                 let attributes = settings.attributes()?;
@@ -212,14 +206,14 @@ impl AccessKeyCommand {
             Self::List(list) => list.run(session, idp).await,
             Self::Remove(key) => {
                 let client = session.client(&session.parse_remote(&key.alias)?.alias)?;
-                let remove = AdminRequest::new(&client, Method::DELETE, "delete-service-account");
-                remove.query("accessKey", &key.access_key).send().await?;
+                let access_key = key.access_key.clone();
+                client.call(RemoveServiceAccount { access_key }).await?;
                 let line = format!("Removed access key `{}` successfully.", key.access_key);
                 session
                     .output
                     .print(json!({ "accessKey": key.access_key }), line)
             }
-            Self::Info(info) => info.run(session, ACCESS_KEY_INFO).await,
+            Self::Info(info) => info.run(session, KeyKind::Any).await,
             Self::StsRevoke(revoke_args) => revoke_args.revoke(session, idp).await,
         }
     }
@@ -234,7 +228,7 @@ fn status_update(status: &str) -> UpdateServiceAccountRequest {
 pub(crate) async fn create(
     session: &Session,
     client: &S3Client,
-    path: &str,
+    idp: SessionRealm,
     user: Option<String>,
     CreateKeyArgs {
         access_key,
@@ -247,15 +241,15 @@ pub(crate) async fn create(
         attributes: settings.attributes()?,
         secret_key: settings.secret_key,
     };
-    let create = AdminRequest::new(client, Method::PUT, path).encrypted_json(&document)?;
+    let call = match idp {
+        SessionRealm::Ldap => client.call_with(AddLdapServiceAccount, &document),
+        _ => client.call_with(AddServiceAccount, &document),
+    };
     let Credentials {
         access_key,
         secret_key,
         expiration,
-    } = create
-        .read_encrypted_json::<AddServiceAccountResponse>()
-        .await?
-        .credentials;
+    } = call.await?.credentials;
     // The Unix epoch means that the key does not expire.
     let expiration = expiration.unwrap_or_else(|| iso8601(Timestamp::default()));
     let record = json!({ "accessKey": access_key, "secretKey": secret_key, "accountStatus": "enabled", "expiration": expiration });
@@ -273,9 +267,9 @@ async fn edit(
     action: &str,
 ) -> Result<(), Error> {
     let client = session.client(&session.parse_remote(&key.alias)?.alias)?;
-    let edit = AdminRequest::new(&client, Method::POST, "update-service-account")
-        .query("accessKey", &key.access_key);
-    edit.encrypted_json(&update)?.send().await?;
+    let access_key = key.access_key.clone();
+    let request = UpdateServiceAccount { access_key };
+    client.call_with(request, &update).await?;
     let line = format!("{action} access key `{}` successfully.", key.access_key);
     session
         .output

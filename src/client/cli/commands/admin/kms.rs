@@ -1,10 +1,9 @@
 //! `admin kms`: manages master keys and re-wraps object keys.
 
-use admin_types::batch::JobSummary;
-use admin_types::kms::{MasterKeyInfo, MasterKeyStatus};
+use admin_types::routes::{
+    CreateMasterKey, ListMasterKeys, ProbeMasterKey, RotateMasterKey, StartRewrap,
+};
 use clap::Subcommand;
-use http::Method;
-use s3_client::AdminRequest;
 use serde_json::json;
 
 use crate::commands::batch;
@@ -63,10 +62,7 @@ impl KmsCommand {
             Self::Key(command) => command.run(session).await,
             Self::Rewrap { alias } => {
                 let client = session.client(&session.parse_remote(&alias)?.alias)?;
-                let (job, _): (JobSummary, _) =
-                    AdminRequest::new(&client, Method::POST, "kms/rewrap")
-                        .read_document()
-                        .await?;
+                let (job, _) = client.call(StartRewrap).document().await?;
                 batch::wait_for_job(session, &client, &job.id).await
             }
         }
@@ -84,17 +80,17 @@ impl MasterKeyCommand {
         };
         let client = session.client(&session.parse_remote(alias)?.alias)?;
         let output = session.output;
-        let request = |method, path| AdminRequest::kms(&client, method, path).query("key-id", name);
+        let key = Some(name.to_owned());
         match self {
             Self::Create { .. } => {
-                request(Method::POST, "key/create").send().await?;
+                client.call(CreateMasterKey { key }).await?;
                 output.print(
                     json!({ "keyId": name }),
                     format!("Created master key `{name}`."),
                 )
             }
             Self::Rotate { .. } => {
-                request(Method::POST, "key/rotate").send().await?;
+                client.call(RotateMasterKey { key }).await?;
                 let line = format!(
                     "New objects use the new key version. Run `admin kms rewrap {alias}` to \
                      update existing ones.\nIf the key is built-in, take a new backup with \
@@ -103,16 +99,14 @@ impl MasterKeyCommand {
                 output.print(json!({ "keyId": name }), line)
             }
             Self::List { .. } => {
-                let (keys, _): (Vec<MasterKeyInfo>, _) = request(Method::GET, "key/list")
-                    .query("pattern", "*")
-                    .read_document()
-                    .await?;
+                let pattern = "*".to_owned();
+                let call = client.call(ListMasterKeys { pattern });
+                let (keys, _) = call.or_query("key-id", "").document().await?;
                 let names: Vec<String> = keys.into_iter().map(|key| key.name).collect();
                 output.print(json!({ "target": alias, "keys": names }), names.join("\n"))
             }
             Self::Status { .. } => {
-                let status: MasterKeyStatus =
-                    request(Method::GET, "key/status").read_json().await?;
+                let status = client.call(ProbeMasterKey { key }).await?;
                 let name = status.key_id.as_deref().unwrap_or(name);
                 match status.encryption_error.or(status.decryption_error) {
                     Some(reason) => Err(Error::Usage(format!(

@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use admin_types::node_ca::{CaState, NodeCaState, NodeCaStatus};
+use admin_types::routes::{GetNodeCaStatus, RotateNodeCa};
 use clap::Subcommand;
-use http::Method;
-use s3_client::AdminRequest;
 use serde_json::Value;
 use tokio::time::{Instant, sleep};
 
@@ -65,11 +64,8 @@ async fn rotate(
     session: &Session,
 ) -> Result<(NodeCaStatus, Value), Error> {
     let client = session.client(&session.parse_remote(alias)?.alias)?;
-    let (mut status, mut json): (NodeCaStatus, _) =
-        AdminRequest::new(&client, Method::POST, "node-ca/rotate")
-            .query("revokeSessions", &revoke_sessions.to_string())
-            .read_document()
-            .await?;
+    let call = client.call(RotateNodeCa { revoke_sessions });
+    let (mut status, mut json) = call.or_query("revokeSessions", "false").document().await?;
     Output::print_warning(&session.program, LEAK_WARNING);
     let generation = status.ca.generation;
     let started = Instant::now();
@@ -101,9 +97,7 @@ async fn rotate(
 
 async fn read_status(alias: &str, session: &Session) -> Result<(NodeCaStatus, Value), Error> {
     let client = session.client(&session.parse_remote(alias)?.alias)?;
-    Ok(AdminRequest::new(&client, Method::GET, "node-ca/status")
-        .read_document()
-        .await?)
+    Ok(client.call(GetNodeCaStatus).document().await?)
 }
 
 fn describe(ca: &CaState) -> String {

@@ -6,12 +6,16 @@ use std::time::{Duration, Instant};
 
 use admin_types::buckets::{BucketImportReport, BucketImportResult};
 use admin_types::iam_archive::IamImportReport;
-use admin_types::info::{NodeInfo, ServerInfo};
+use admin_types::info::NodeInfo;
+use admin_types::routes::parameters::ServiceCommand;
+use admin_types::routes::{
+    ControlService, ExportBuckets, ExportIam, GetServerInfo, ImportBuckets, ImportIam,
+    ImportIamWithReport,
+};
 use admin_types::service::ServiceResponse;
 use auth::{SecretKey, decrypt_payload};
 use clap::{Args, ValueEnum};
-use http::Method;
-use s3_client::{AdminRequest, S3Client, encrypt_request, parse_document};
+use s3_client::{S3Client, encrypt_request, parse_document};
 use serde_json::{Value, json};
 use tokio::time::sleep;
 
@@ -71,13 +75,16 @@ impl ServiceArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
         let client = session.client(&session.parse_remote(&self.alias)?.alias)?;
         let action = value_name(&self.action);
-        let mut request = self
-            .gates
-            .apply(AdminRequest::new(&client, Method::POST, "service"));
-        request = request.query("action", &action).query("type", "2");
-        if self.dry_run {
-            request = request.query("dry-run", "true");
-        }
+        let request = ControlService {
+            action: match self.action {
+                ServiceAction::Restart => ServiceCommand::Restart,
+                ServiceAction::Stop => ServiceCommand::Stop,
+                ServiceAction::Freeze => ServiceCommand::Freeze,
+                ServiceAction::Unfreeze => ServiceCommand::Unfreeze,
+            },
+            per_node: true,
+            flags: self.gates.flags(self.dry_run),
+        };
         if self.wait {
             if self.action != ServiceAction::Restart {
                 return Err(Error::Usage("--wait only applies to `restart`".to_owned()));
@@ -94,7 +101,7 @@ impl ServiceArgs {
             .await;
         }
         let started = Instant::now();
-        let response = request.read_optional_json().await?;
+        let response = client.call(request).json().await?;
         let request_time = started.elapsed();
         let nodes = parse_document::<ServiceResponse>("service", &response)?.results;
         let outcome = if self.dry_run { "online" } else { &action };
@@ -135,8 +142,7 @@ impl ServiceArgs {
 
 /// Returns each node's uptime in seconds, or `None` for nodes that are not online.
 async fn uptimes(client: &S3Client) -> Result<Vec<Option<u64>>, Error> {
-    let request = AdminRequest::new(client, Method::GET, "info");
-    let (info, _): (ServerInfo, _) = request.read_document().await?;
+    let (info, _) = client.call(GetServerInfo).document().await?;
     let uptime = |node: NodeInfo| node.report?.uptime.filter(|_| node.state == "online");
     Ok(info.servers.into_iter().map(uptime).collect())
 }
@@ -201,21 +207,12 @@ impl ClusterArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
         let target = session.parse_remote(&self.path)?;
         let client = session.client(&target.alias)?;
-        let request = |method, path| match target.bucket.as_str() {
-            "" => AdminRequest::new(&client, method, path),
-            bucket => AdminRequest::new(&client, method, path).query("bucket", bucket),
-        };
+        let bucket = Some(target.bucket.as_str()).filter(|name| !name.is_empty());
         // Scripts rely on `mc`'s file names, including the odd one for a single bucket.
-        let (export, name) = match (self.kind, target.bucket.as_str()) {
-            (ArchiveKind::Iam, _) => ("export-iam", format!("{}-iam-info.zip", target.alias)),
-            (ArchiveKind::Bucket, "") => (
-                "export-bucket-metadata",
-                format!("{target}-bucket-metadata.zip"),
-            ),
-            (ArchiveKind::Bucket, bucket) => (
-                "export-bucket-metadata",
-                format!("{target}-{bucket}-metadata.zip"),
-            ),
+        let name = match (self.kind, bucket) {
+            (ArchiveKind::Iam, _) => format!("{}-iam-info.zip", target.alias),
+            (ArchiveKind::Bucket, None) => format!("{target}-bucket-metadata.zip"),
+            (ArchiveKind::Bucket, Some(bucket)) => format!("{target}-{bucket}-metadata.zip"),
         };
         let file = self.file.or(self.output).unwrap_or_else(|| name.into());
         let passphrase = self
@@ -224,7 +221,11 @@ impl ClusterArgs {
             .map(read_passphrase)
             .transpose()?;
         if self.action == ArchiveAction::Export {
-            let mut archive = request(Method::GET, export).read_bytes().await?;
+            let call = match self.kind {
+                ArchiveKind::Iam => client.call(ExportIam),
+                ArchiveKind::Bucket => client.call(ExportBuckets::default()),
+            };
+            let mut archive = call.or_query("bucket", bucket).await?;
             if let Some(passphrase) = &passphrase {
                 archive = encrypt_request(passphrase, &archive)?.into();
             }
@@ -237,19 +238,24 @@ impl ClusterArgs {
             );
         }
         let archive = read_archive(&file, passphrase.as_ref())?;
-        let import = |path| {
-            request(Method::PUT, path)
-                .raw_body(archive.clone())
-                .read_optional_json()
-        };
         let response = match self.kind {
-            ArchiveKind::Bucket => import("import-bucket-metadata").await?,
-            ArchiveKind::Iam => match import("import-iam-v2").await {
-                Err(error) if error.code() == "XMinioAdminVersionMismatch" => {
-                    import("import-iam").await
+            ArchiveKind::Bucket => {
+                let bucket = bucket.map(str::to_owned);
+                client
+                    .call_raw(ImportBuckets { bucket }, archive)
+                    .json()
+                    .await?
+            }
+            ArchiveKind::Iam => {
+                let call = client.call_with(ImportIamWithReport, &archive);
+                match call.or_query("bucket", bucket).json().await {
+                    Err(error) if error.code() == "XMinioAdminVersionMismatch" => {
+                        let call = client.call_raw(ImportIam, archive);
+                        call.or_query("bucket", bucket).json().await?
+                    }
+                    report => report?,
                 }
-                report => report,
-            }?,
+            }
         };
         let report = match self.kind {
             ArchiveKind::Bucket => &response["buckets"],

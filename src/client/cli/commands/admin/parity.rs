@@ -2,9 +2,8 @@
 
 use admin_types::jobs::JobKind;
 use admin_types::parity::{ClassParity, ParityPlan, ParityStatus};
+use admin_types::routes::{ApplyParity, GetParityStatus};
 use clap::Subcommand;
-use http::Method;
-use s3_client::AdminRequest;
 use serde_json::json;
 
 use super::jobs::warn_if_paused;
@@ -39,17 +38,15 @@ impl ParityCommand {
         let client = session.client(&session.parse_remote(alias)?.alias)?;
         match self {
             Self::Status { .. } => {
-                let request = AdminRequest::new(&client, Method::GET, "parity/status");
-                let status: ParityStatus = request.read_json().await?;
+                let status = client.call(GetParityStatus).await?;
                 session
                     .output
                     .print(json!(status), format_status(&status))?;
             }
             Self::Apply { dry_run, force, .. } => {
-                let request = AdminRequest::new(&client, Method::POST, "parity/apply")
-                    .query("dry-run", &dry_run.to_string())
-                    .query("force", &force.to_string());
-                let plan: ParityPlan = request.read_json().await?;
+                let call = client.call(ApplyParity { force, dry_run });
+                let call = call.or_query("dry-run", "false").or_query("force", "false");
+                let plan = call.await?;
                 session
                     .output
                     .print(json!(plan), format_plan(&plan, dry_run))?;

@@ -5,9 +5,12 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use admin_types::iam::{PolicyAttachmentRequest, PolicyAttachmentResponse, PolicyEntities};
+use admin_types::routes::parameters::Realm;
+use admin_types::routes::{
+    AddPolicy, AttachPolicies, DetachPolicies, GetPolicy, ListPolicies, ListPolicyEntities,
+    RemovePolicy, SetPolicies,
+};
 use clap::{Args, Subcommand};
-use http::Method;
-use s3_client::AdminRequest;
 use serde_json::{Value, json};
 
 use crate::commands::admin::access::ValidateArgs;
@@ -168,17 +171,15 @@ impl PolicyCommand {
             Self::Validate(args) => args.run(session).await,
             Self::Remove(policy) => {
                 let client = session.client(&session.parse_remote(&policy.alias)?.alias)?;
-                let remove = AdminRequest::new(&client, Method::DELETE, "remove-canned-policy");
-                remove.query("name", &policy.name).send().await?;
+                let name = policy.name.clone();
+                client.call(RemovePolicy { name }).await?;
                 let line = format!("Removed policy `{}` successfully.", policy.name);
                 session.output.print(policy_record(&policy.name), line)
             }
             Self::List { alias } => {
                 let client = session.client(&session.parse_remote(&alias)?.alias)?;
                 let policies: BTreeMap<String, Value> =
-                    AdminRequest::new(&client, Method::GET, "list-canned-policies")
-                        .read_json()
-                        .await?;
+                    client.call(ListPolicies::default()).read_as().await?;
                 policies
                     .keys()
                     .try_for_each(|name| session.output.print(policy_record(name), name))
@@ -187,16 +188,30 @@ impl PolicyCommand {
                 policy,
                 policy_file,
             } => info(session, &policy, policy_file).await,
-            Self::Attach(to) => update_attachments(session, &to, "builtin", "attach").await,
-            Self::Detach(from) => update_attachments(session, &from, "builtin", "detach").await,
+            Self::Attach(to) => update_attachments(session, &to, Realm::Builtin, "attach").await,
+            Self::Detach(from) => {
+                update_attachments(session, &from, Realm::Builtin, "detach").await
+            }
             Self::Update(legacy) => {
-                update_attachments(session, &legacy.into_attachment()?, "builtin", "attach").await
+                update_attachments(
+                    session,
+                    &legacy.into_attachment()?,
+                    Realm::Builtin,
+                    "attach",
+                )
+                .await
             }
             Self::Unset(legacy) => {
-                update_attachments(session, &legacy.into_attachment()?, "builtin", "detach").await
+                update_attachments(
+                    session,
+                    &legacy.into_attachment()?,
+                    Realm::Builtin,
+                    "detach",
+                )
+                .await
             }
             Self::Set(legacy) => set(session, &legacy.into_attachment()?).await,
-            Self::Entities(args) => list_entities(session, args, "builtin").await,
+            Self::Entities(args) => list_entities(session, args, Realm::Builtin).await,
         }
     }
 }
@@ -222,18 +237,23 @@ pub(crate) fn read_policy(file: &Path) -> Result<Value, Error> {
 async fn create(session: &Session, policy: &PolicyArgs, file: &Path) -> Result<(), Error> {
     let client = session.client(&session.parse_remote(&policy.alias)?.alias)?;
     let document = read_policy(file)?;
-    let create =
-        AdminRequest::new(&client, Method::PUT, "add-canned-policy").query("name", &policy.name);
-    create.json(&document).send().await?;
+    let request = AddPolicy {
+        name: policy.name.clone(),
+    };
+    client
+        .call_raw(request, document.to_string().into())
+        .await?;
     let line = format!("Created policy `{}` successfully.", policy.name);
     session.output.print(policy_record(&policy.name), line)
 }
 
 async fn info(session: &Session, policy: &PolicyArgs, file: Option<PathBuf>) -> Result<(), Error> {
     let client = session.client(&session.parse_remote(&policy.alias)?.alias)?;
-    let request =
-        AdminRequest::new(&client, Method::GET, "info-canned-policy").query("name", &policy.name);
-    let response: Value = request.query("v", "2").read_json().await?;
+    let request = GetPolicy {
+        name: policy.name.clone(),
+        with_dates: true,
+    };
+    let response = client.call(request).await?;
     let text = format!("{:#}", response["Policy"]);
     if let Some(file) = file {
         fs::write(&file, &text).map_err(Error::file(&file))?;
@@ -248,7 +268,7 @@ async fn info(session: &Session, policy: &PolicyArgs, file: Option<PathBuf>) -> 
 pub(crate) async fn update_attachments(
     session: &Session,
     attachment: &AttachmentArgs,
-    idp: &str,
+    realm: Realm,
     operation: &str,
 ) -> Result<(), Error> {
     let client = session.client(&session.parse_remote(&attachment.alias)?.alias)?;
@@ -258,16 +278,11 @@ pub(crate) async fn update_attachments(
         user: attachment.user.clone().unwrap_or_default(),
         group: attachment.group.clone().unwrap_or_default(),
     };
-    let request = AdminRequest::new(
-        &client,
-        Method::POST,
-        &format!("idp/{idp}/policy/{operation}"),
-    );
-    let changed = match request
-        .encrypted_json(&document)?
-        .read_encrypted_json()
-        .await
-    {
+    let call = match operation {
+        "attach" => client.call_with(AttachPolicies { realm }, &document),
+        _ => client.call_with(DetachPolicies { realm }, &document),
+    };
+    let changed = match call.await {
         // Treat this as success, so that provisioning scripts can be rerun.
         Err(error) if error.code() == "XMinioAdminPolicyChangeAlreadyApplied" => {
             PolicyAttachmentResponse::default()
@@ -296,13 +311,14 @@ async fn set(session: &Session, attachment: &AttachmentArgs) -> Result<(), Error
     let client = session.client(&session.parse_remote(&attachment.alias)?.alias)?;
     let (kind, name) = attachment.principal();
     let policies = attachment.policies.join(",");
-    let set = AdminRequest::new(&client, Method::PUT, "set-user-or-group-policy")
-        .query("policyName", &policies);
-    let is_group = if kind == "group" { "true" } else { "false" };
-    set.query("userOrGroup", name)
-        .query("isGroup", is_group)
-        .send()
-        .await?;
+    let request = SetPolicies {
+        name: name.to_owned(),
+        is_group: kind == "group",
+        ..Default::default()
+    };
+    // The row would sort the list.
+    let call = client.call(request).without(&["policyName"]);
+    call.or_query("policyName", policies.as_str()).await?;
     let record = json!({ "policy": policies, "userOrGroup": name, "isGroup": kind == "group" });
     session.output.print(
         record,
@@ -314,22 +330,16 @@ async fn set(session: &Session, attachment: &AttachmentArgs) -> Result<(), Error
 pub(crate) async fn list_entities(
     session: &Session,
     args: EntitiesArgs,
-    idp: &str,
+    realm: Realm,
 ) -> Result<(), Error> {
     let client = session.client(&session.parse_remote(&args.alias)?.alias)?;
-    let path = format!("idp/{idp}/policy-entities");
-    let mut request = AdminRequest::new(&client, Method::GET, &path);
-    let filters = [
-        ("user", args.user),
-        ("group", args.group),
-        ("policy", args.policy),
-    ];
-    for (kind, names) in &filters {
-        for name in names {
-            request = request.query(kind, name);
-        }
-    }
-    let (entities, json) = request.read_encrypted_document().await?;
+    let request = ListPolicyEntities {
+        realm,
+        users: args.user.into_iter().collect(),
+        groups: args.group.into_iter().collect(),
+        policies: args.policy.into_iter().collect(),
+    };
+    let (entities, json) = client.call(request).document().await?;
     session
         .output
         .print(json!({ "result": json }), format_entities(&entities))

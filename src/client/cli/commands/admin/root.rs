@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use admin_types::access_keys::ServiceAccountList;
 use admin_types::iam::RotateRootRequest;
+use admin_types::routes::{ListServiceAccounts, RotateRoot};
 use clap::Subcommand;
 use http::Method;
-use s3_client::{AdminRequest, ApiRequest, S3Client};
+use s3_client::{ApiRequest, S3Client};
 use serde_json::json;
 
 use crate::commands::admin::users::generate_secret;
@@ -41,8 +41,7 @@ impl RootCommand {
                 access_key: None,
                 secret_key: secret_key.to_owned(),
             };
-            let request = AdminRequest::new(client, Method::PUT, "rotate-root");
-            request.encrypted_json(&document)?.send().await
+            client.call_with(RotateRoot, &document).await
         };
         let (new, _) = change_root(session, name, chosen, send).await?;
         print_rotation(session, name, &new, is_generated).await
@@ -183,8 +182,10 @@ async fn list_access_keys(
     alias: &Alias,
 ) -> Result<Vec<String>, Error> {
     let client = session.new_client(name, alias)?;
-    let request = AdminRequest::new(&client, Method::GET, "list-service-accounts");
-    let (response, _): (ServiceAccountList, _) = request.read_encrypted_document().await?;
+    let (response, _) = client
+        .call(ListServiceAccounts::default())
+        .document()
+        .await?;
     let keys = response.accounts.into_iter().map(|key| key.access_key);
     Ok(keys.collect())
 }

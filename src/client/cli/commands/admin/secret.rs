@@ -3,12 +3,12 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use admin_types::routes::{GetSecretStatus, RotateSecret};
 use admin_types::secret::{
     NodeSecret, RemainingCredentials, RotateSecretRequest, SecretPhase, SecretStatus,
 };
 use clap::Subcommand;
-use http::Method;
-use s3_client::{AdminRequest, S3Client};
+use s3_client::S3Client;
 use serde_json::{Value, json};
 use tokio::time::{Instant, sleep};
 
@@ -64,7 +64,7 @@ impl SecretCommand {
             }
             Self::Status { alias } => {
                 let client = session.client(&session.parse_remote(&alias)?.alias)?;
-                let (status, json) = read_status(&client).await?;
+                let (status, json) = client.call(GetSecretStatus).document().await?;
                 session.output.print(json, describe(&status))
             }
         }
@@ -73,7 +73,7 @@ impl SecretCommand {
 
 /// Warns that a removed node still opens the cluster, unless the server reports no such node.
 pub(super) async fn warn_of_departed_nodes(session: &Session, alias: &str, client: &S3Client) {
-    let status = read_status(client).await;
+    let status = client.call(GetSecretStatus).document().await;
     if !status.is_ok_and(|(status, _)| status.departed_nodes.is_empty()) {
         let warning = format!(
             "The disks of a removed node or witness hold the cluster secret and every credential. \
@@ -92,14 +92,12 @@ async fn rotate(
     let is_generated = chosen.is_none();
     let mut previous = 0;
     let send = async |client: &S3Client, secret_key: &str| {
-        previous = read_status(client).await?.0.generation;
+        previous = client.call(GetSecretStatus).document().await?.0.generation;
         let document = RotateSecretRequest {
             secret_key: secret_key.to_owned(),
             cluster_secret: cluster_secret.clone(),
         };
-        let request = AdminRequest::new(client, Method::POST, "secret/rotate");
-        let request = request.encrypted_json(&document)?;
-        request.read_json::<RemainingCredentials>().await
+        client.call_with(RotateSecret, &document).await
     };
     let (new, remaining) = change_root(session, name, chosen, send).await?;
     let client = session.new_client(name, &new)?;
@@ -132,7 +130,7 @@ async fn wait_until_complete(
 ) -> Result<(SecretStatus, Value), Error> {
     let started = Instant::now();
     loop {
-        let obstacle = match read_status(client).await {
+        let obstacle = match client.call(GetSecretStatus).document().await {
             Ok((status, _)) if status.generation <= previous => {
                 "the secret is unchanged".to_owned()
             }
@@ -156,11 +154,6 @@ async fn wait_until_complete(
         }
         sleep(POLL_INTERVAL).await;
     }
-}
-
-async fn read_status(client: &S3Client) -> Result<(SecretStatus, Value), s3_client::Error> {
-    let request = AdminRequest::new(client, Method::GET, "secret/status");
-    request.read_document().await
 }
 
 fn describe(status: &SecretStatus) -> String {

@@ -2,10 +2,12 @@
 
 use std::num::NonZeroU64;
 
-use admin_types::tenants::{Activity, ActivityReport, CallerClass, RateLimit, RateLimits};
+use admin_types::routes::{
+    ListRateLimits, ListTopBuckets, ListTopUsers, RemoveRateLimit, SetRateLimit,
+};
+use admin_types::tenants::{Activity, CallerClass, RateLimit, RateLimits};
 use clap::{ArgGroup, Args, Subcommand, ValueEnum};
-use http::Method;
-use s3_client::{AdminRequest, S3Client};
+use s3_client::S3Client;
 use serde_json::json;
 
 use crate::commands::find::parse_size;
@@ -73,15 +75,18 @@ impl SubjectArgs {
             Some(user) => ("user", user.as_str()),
             None => ("bucket", self.bucket.as_deref().unwrap_or_default()),
         };
-        let request = |method| AdminRequest::new(client, method, "rate-limits").query(scope, name);
+        let user = self.user.clone();
+        let bucket = user.is_none().then(|| name.to_owned());
         let line = if let Some(limit) = limit {
-            request(Method::PUT).json(&limit).send().await?;
+            client
+                .call_with(SetRateLimit { user, bucket }, &limit)
+                .await?;
             format!(
                 "Set the limit of {scope} `{name}`: {}.",
                 format_limit(limit)
             )
         } else {
-            request(Method::DELETE).send().await?;
+            client.call(RemoveRateLimit { user, bucket }).await?;
             format!("Removed the limit of {scope} `{name}`.")
         };
         session
@@ -109,8 +114,7 @@ impl LimitCommand {
             }
             Self::Rm { subject, .. } => subject.change(None, &client, session).await,
             Self::Ls { .. } => {
-                let request = AdminRequest::new(&client, Method::GET, "rate-limits");
-                let limits: RateLimits = request.read_json().await?;
+                let limits = client.call(ListRateLimits).await?;
                 session.output.print(json!(limits), format_limits(&limits))
             }
         }
@@ -138,12 +142,10 @@ enum TopKind {
 impl TopArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
         let client = session.client(&session.parse_remote(&self.alias)?.alias)?;
-        let (path, title) = match self.kind {
-            TopKind::Users => ("top/users", "USER"),
-            TopKind::Buckets => ("top/buckets", "BUCKET"),
+        let (mut report, title) = match self.kind {
+            TopKind::Users => (client.call(ListTopUsers).await?, "USER"),
+            TopKind::Buckets => (client.call(ListTopBuckets).await?, "BUCKET"),
         };
-        let request = AdminRequest::new(&client, Method::GET, path);
-        let mut report: ActivityReport = request.read_json().await?;
         report.entries.truncate(self.count);
         let heading = [
             title,

@@ -1,12 +1,14 @@
 //! `admin trace` and `admin logs`: stream trace events and logs from the nodes.
 
+use std::collections::BTreeSet;
 use std::fmt::Write;
 use std::time::Duration;
 
 use admin_types::diagnostics::{HttpTrace, LogEntry, TraceEntry};
+use admin_types::routes::{StreamLogs, StreamTrace};
 use clap::{Args, Subcommand};
-use http::{Method, StatusCode};
-use s3_client::{AdminRequest, parse_document};
+use http::StatusCode;
+use s3_client::parse_document;
 use serde_json::{Value, json};
 
 use crate::commands::find;
@@ -148,22 +150,27 @@ impl TraceFilter {
 impl TraceArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
         let client = session.client(&session.parse_remote(&self.alias)?.alias)?;
-        let mut request = AdminRequest::new(&client, Method::GET, "trace");
-        let calls = match (self.all, self.call.is_empty()) {
+        let mut kinds: BTreeSet<String> = match (self.all, self.call.is_empty()) {
             (true, _) => CALL_TYPES.iter().map(|call| (*call).to_owned()).collect(),
-            (false, true) => vec!["s3".to_owned()],
-            (false, false) => self.call.clone(),
+            (false, true) => ["s3".to_owned()].into(),
+            (false, false) => self.call.iter().cloned().collect(),
         };
-        for call in &calls {
-            request = request.query(call, "true");
-        }
         // Older servers support only `all`, not individual call types.
-        request = request.query("all", if self.all { "true" } else { "false" });
-        request = request.query("err", if self.errors { "true" } else { "false" });
-        if let Some(threshold) = self.response_threshold {
-            request = request.query("threshold", &format!("{}ns", threshold.as_nanos()));
-        }
-        let mut events = request.stream_json().await?;
+        kinds.extend(self.all.then(|| "all".to_owned()));
+        let request = StreamTrace {
+            errors_only: self.errors,
+            threshold: None,
+            kinds,
+        };
+        // The row would send fractions of a second.
+        let threshold = self
+            .response_threshold
+            .map(|time| format!("{}ns", time.as_nanos()));
+        let call = client
+            .call(request)
+            .or_query("threshold", threshold.as_deref());
+        let call = call.or_query("all", "false").or_query("err", "false");
+        let mut events = call.lines().await?;
         while let Some(json) = events.next().await? {
             let event = parse_document("trace", &json)?;
             if !self.filter.matches(&event) {
@@ -294,13 +301,12 @@ pub(crate) struct LogsArgs {
 impl LogsArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
         let client = session.client(&session.parse_remote(&self.alias)?.alias)?;
-        let mut request = AdminRequest::new(&client, Method::GET, "log")
-            .query("limit", &self.last.to_string())
-            .query("logType", &self.kind);
-        if let Some(node) = &self.node {
-            request = request.query("node", node);
-        }
-        let mut lines = request.stream_json().await?;
+        let request = StreamLogs {
+            node: self.node,
+            limit: Some(self.last as u64),
+        };
+        let call = client.call(request).or_query("logType", self.kind.as_str());
+        let mut lines = call.lines().await?;
         while let Some(line) = lines.next().await? {
             let entry: LogEntry = parse_document("log", &line)?;
             let message = match entry.console_msg.as_str() {

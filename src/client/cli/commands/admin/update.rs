@@ -4,10 +4,14 @@ use std::fs;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use admin_types::routes::parameters::RolloutFlags;
+use admin_types::routes::{
+    CancelUpdate, DrainNode, FinalizeUpdate, GetUpdateStatus, PauseUpdate, ResumeUpdate,
+    RollBackUpdate, StartUpdate, UndrainNode,
+};
 use admin_types::update::{NodeUpdateStatus, RolloutStatus, UpdateStatus};
 use clap::{Args, Subcommand};
-use http::Method;
-use s3_client::{AdminRequest, S3Client};
+use s3_client::S3Client;
 use serde_json::Value;
 use tokio::time::{sleep, timeout};
 
@@ -140,17 +144,17 @@ impl UpdateArgs {
         let open = |alias| RolloutClient::new(session, alias);
         let Some(command) = &self.command else {
             let client = open(self.alias.as_deref().unwrap_or_default())?;
-            let request = client
-                .post("update/start")
-                .query("image", self.image.as_deref().unwrap_or_default());
-            return client.start(request, &self.release).await;
+            let image = self.image.as_deref().unwrap_or_default();
+            return client
+                .start(Direction::Update { image }, &self.release)
+                .await;
         };
         if self.alias.is_some() || self.image.is_some() || self.release != ReleaseArgs::default() {
             return Err(Error::Usage(
                 "put the alias and the options after the subcommand".to_owned(),
             ));
         }
-        let (alias, route) = match command {
+        let alias = match command {
             UpdateCommand::Status { alias, watch } => {
                 let client = open(alias)?;
                 return client.show(client.status().await?, *watch).await;
@@ -160,7 +164,7 @@ impl UpdateArgs {
                 if !release.dry_run {
                     client.pause_running_update().await?;
                 }
-                return client.start(client.post("update/rollback"), release).await;
+                return client.start(Direction::Rollback, release).await;
             }
             UpdateCommand::Resume {
                 alias,
@@ -168,42 +172,62 @@ impl UpdateArgs {
                 no_wait,
             } => {
                 let client = open(alias)?;
-                let request = client
-                    .post("update/resume")
-                    .query("force", &force.to_string());
-                return client.show(request.read_document().await?, !no_wait).await;
+                let flags = RolloutFlags {
+                    force: *force,
+                    ..Default::default()
+                };
+                let call = client.client.call(ResumeUpdate { flags });
+                let document = call.or_query("force", "false").document().await?;
+                return client.show(document, !no_wait).await;
             }
-            UpdateCommand::Pause { alias } => (alias, "update/pause"),
-            UpdateCommand::Cancel { alias } => (alias, "update/cancel"),
-            UpdateCommand::Finalize { alias } => (alias, "update/finalize"),
+            UpdateCommand::Pause { alias }
+            | UpdateCommand::Cancel { alias }
+            | UpdateCommand::Finalize { alias } => alias,
         };
-        let client = open(alias)?;
-        client
-            .show(client.post(route).read_document().await?, false)
-            .await
+        let rollouts = open(alias)?;
+        let call = match command {
+            UpdateCommand::Pause { .. } => rollouts.client.call(PauseUpdate::default()),
+            UpdateCommand::Cancel { .. } => rollouts.client.call(CancelUpdate::default()),
+            _ => rollouts.client.call(FinalizeUpdate::default()),
+        };
+        rollouts.show(call.document().await?, false).await
     }
 }
 
 impl NodeCommand {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
         let (Self::Drain { alias, node, .. } | Self::Undrain { alias, node }) = &self;
-        let client = RolloutClient::new(session, alias)?;
-        let (request, follow) = match &self {
-            Self::Drain { gates, .. } => (gates.apply(client.post("node/drain")), true),
-            Self::Undrain { .. } => (client.post("node/undrain"), false),
+        let rollouts = RolloutClient::new(session, alias)?;
+        let (client, node) = (&rollouts.client, node.clone());
+        let (call, follow) = match &self {
+            Self::Drain { gates, .. } => {
+                let flags = gates.flags(false);
+                (client.call(DrainNode { node, flags }), true)
+            }
+            Self::Undrain { .. } => {
+                let flags = RolloutFlags::default();
+                (client.call(UndrainNode { node, flags }), false)
+            }
         };
-        client
-            .show(request.query("node", node).read_document().await?, follow)
-            .await
+        rollouts.show(call.document().await?, follow).await
     }
 }
 
 impl GateArgs {
-    pub(super) fn apply<'a>(&self, request: AdminRequest<'a>) -> AdminRequest<'a> {
-        let flags = [("confirm", self.yes), ("force", self.force)];
-        let flags = flags.into_iter().filter(|(_, is_set)| *is_set);
-        flags.fold(request, |request, (name, _)| request.query(name, "true"))
+    pub(super) fn flags(&self, dry_run: bool) -> RolloutFlags {
+        RolloutFlags {
+            dry_run,
+            confirm: self.yes,
+            force: self.force,
+        }
     }
+}
+
+/// Where a rollout leads. `image` is the value of `--image`, or empty.
+#[derive(Clone, Copy)]
+enum Direction<'a> {
+    Update { image: &'a str },
+    Rollback,
 }
 
 /// Sends the rollout requests of one alias, and prints their results.
@@ -223,29 +247,22 @@ impl<'a> RolloutClient<'a> {
         })
     }
 
-    fn post(&self, route: &str) -> AdminRequest<'_> {
-        AdminRequest::new(&self.client, Method::POST, route)
-    }
-
     pub(super) async fn status(&self) -> Result<Document, Error> {
-        Ok(
-            AdminRequest::new(&self.client, Method::GET, "update/status")
-                .read_document()
-                .await?,
-        )
+        Ok(self
+            .client
+            .call(GetUpdateStatus::default())
+            .document()
+            .await?)
     }
 
-    async fn start(&self, request: AdminRequest<'_>, release: &ReleaseArgs) -> Result<(), Error> {
+    async fn start(&self, direction: Direction<'_>, release: &ReleaseArgs) -> Result<(), Error> {
         let (status, _) = self.status().await?;
-        let mut request = release
-            .gates
-            .apply(request)
-            .query("dry-run", &release.dry_run.to_string());
-        let mut upload_notice = None;
+        let mut flags = release.gates.flags(release.dry_run);
+        let (mut url, mut bundle, mut upload_notice) = (None, Vec::new(), None);
         match &release.bundle {
-            Some(url) if url.contains("://") => request = request.query("updateURL", url),
+            Some(location) if location.contains("://") => url = Some(location.clone()),
             Some(path) => {
-                let bundle =
+                bundle =
                     fs::read(path).map_err(|error| Error::Usage(format!("`{path}`: {error}")))?;
                 release::Bundle::parse(&bundle)
                     .map_err(|error| Error::Usage(format!("`{path}`: {error}")))?;
@@ -253,10 +270,23 @@ impl<'a> RolloutClient<'a> {
                     "Uploading {path} ({})",
                     format_size(bundle.len() as u64)
                 ));
-                request = request.raw_body(bundle);
             }
             None => {}
         }
+        let send = |flags, bundle| {
+            let (client, url) = (&self.client, url.clone());
+            let call = match direction {
+                Direction::Update { image } => {
+                    let image = Some(image.to_owned());
+                    client.call_raw(StartUpdate { url, image, flags }, bundle)
+                }
+                Direction::Rollback => {
+                    let image = None;
+                    client.call_raw(RollBackUpdate { url, image, flags }, bundle)
+                }
+            };
+            call.or_query("dry-run", "false").document()
+        };
         match status.downtime_warning.filter(|_| status.enabled) {
             Some(warning) if release.dry_run || release.gates != GateArgs::default() => {
                 Output::print_warning(&self.session.program, &warning);
@@ -264,20 +294,20 @@ impl<'a> RolloutClient<'a> {
             Some(warning) => {
                 // The server checks that it has a release before it requires the confirmation.
                 if release.bundle.is_none() && status.available_version.is_none() {
-                    match request.clone().read_document().await {
+                    match send(flags, Vec::new()).await {
                         Err(error) if error.to_string().contains(&warning) => {}
                         result => return self.show(result?, !release.no_wait).await,
                     }
                 }
                 confirm(&warning)?;
-                request = request.query("confirm", "true");
+                flags.confirm = true;
             }
             None => {}
         }
         if let Some(notice) = upload_notice {
             self.print_progress(&notice)?;
         }
-        self.show(request.read_document().await?, !release.no_wait)
+        self.show(send(flags, bundle).await?, !release.no_wait)
             .await
     }
 
@@ -291,7 +321,7 @@ impl<'a> RolloutClient<'a> {
             return Ok(());
         };
         if update.state == "running" {
-            document = self.post("update/pause").read_document().await?;
+            document = self.client.call(PauseUpdate::default()).document().await?;
         }
         self.follow(document, false).await.map(drop)
     }

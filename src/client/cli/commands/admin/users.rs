@@ -3,10 +3,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use admin_types::iam::{AddUserRequest, AddUserScope, PolicyInfo, UserInfo};
+use admin_types::routes::parameters::{AccountStatus, SessionRealm};
+use admin_types::routes::{AddUser, GetPolicy, GetUser, ListUsers, RemoveUser, SetUserStatus};
 use auth::SecretKey;
 use clap::{Args, Subcommand};
-use http::Method;
-use s3_client::{AdminRequest, S3Client};
+use s3_client::S3Client;
 use serde_json::{Value, json};
 
 use crate::commands::admin::{groups, key_info, keys};
@@ -95,53 +96,46 @@ impl UserCommand {
                 add(session, &alias, &name, secret, only_secret).await
             }
             Self::Policy { alias, name } => print_merged_policy(session, &alias, &name).await,
-            Self::Sts(StsCommand::Info(info)) => info.run(session, key_info::SESSION_INFO).await,
+            Self::Sts(StsCommand::Info(info)) => {
+                info.run(session, key_info::KeyKind::Session).await
+            }
             Self::Svcacct(keys::AccessKeyCommand::Info(info)) => {
-                info.run(session, key_info::SERVICE_ACCOUNT_INFO).await
+                info.run(session, key_info::KeyKind::ServiceAccount).await
             }
             Self::Svcacct(keys::AccessKeyCommand::List(list)) => list.run_flat(session).await,
-            Self::Remove(users) => {
-                for_each_user(session, &users, remove, "Removed", "removed").await
-            }
+            Self::Remove(users) => change_users(session, &users, None).await,
             Self::Enable(users) => {
-                for_each_user(session, &users, enable, "Enabled", "enabled").await
+                change_users(session, &users, Some(AccountStatus::Enabled)).await
             }
             Self::Disable(users) => {
-                for_each_user(session, &users, disable, "Disabled", "disabled").await
+                change_users(session, &users, Some(AccountStatus::Disabled)).await
             }
             Self::List { alias } => list(session, &alias).await,
             Self::Info { alias, name } => info(session, &alias, &name).await,
-            Self::Svcacct(command) => command.run(session, "builtin").await,
+            Self::Svcacct(command) => command.run(session, SessionRealm::Builtin).await,
         }
     }
 }
 
-fn remove<'a>(client: &'a S3Client, name: &str) -> AdminRequest<'a> {
-    AdminRequest::new(client, Method::DELETE, "remove-user").query("accessKey", name)
-}
-
-fn enable<'a>(client: &'a S3Client, name: &str) -> AdminRequest<'a> {
-    let request = AdminRequest::new(client, Method::PUT, "set-user-status");
-    request.query("accessKey", name).query("status", "enabled")
-}
-
-fn disable<'a>(client: &'a S3Client, name: &str) -> AdminRequest<'a> {
-    let request = AdminRequest::new(client, Method::PUT, "set-user-status");
-    request.query("accessKey", name).query("status", "disabled")
-}
-
-/// Sends `request` for each user and prints the result, stopping at the first error.
-async fn for_each_user(
+/// Sets the status of each user, or removes them for `None`. Stops at the first error.
+async fn change_users(
     session: &Session,
     users: &UsersArgs,
-    request: for<'a> fn(&'a S3Client, &str) -> AdminRequest<'a>,
-    action: &str,
-    status: &str,
+    status: Option<AccountStatus>,
 ) -> Result<(), Error> {
+    let action = match status {
+        Some(AccountStatus::Enabled) => "Enabled",
+        Some(AccountStatus::Disabled) => "Disabled",
+        None => "Removed",
+    };
     let client = session.client(&session.parse_remote(&users.alias)?.alias)?;
     let change = async |name: &str| {
-        request(&client, name).send().await?;
-        let record = json!({ "accessKey": name, "userStatus": status });
+        let access_key = name.to_owned();
+        match status {
+            Some(status) => client.call(SetUserStatus { access_key, status }).await?,
+            None => client.call(RemoveUser { access_key }).await?,
+        }
+        let record = json!({ "accessKey": name, "userStatus": action.to_lowercase() });
         session
             .output
             .print(record, format!("{action} user `{name}` successfully."))
@@ -182,10 +176,12 @@ async fn add(
         only: only_secret.then_some(AddUserScope::SecretKey),
     };
     // The response is the same for a new and an existing user. Not every caller may look one up.
-    let lookup = AdminRequest::new(&client, Method::GET, "user-info").query("accessKey", name);
+    let access_key = name.to_owned();
+    let lookup = client.call(GetUser {
+        access_key: access_key.clone(),
+    });
     let exists = !only_secret && lookup.send().await.is_ok();
-    let add = AdminRequest::new(&client, Method::PUT, "add-user").query("accessKey", name);
-    add.encrypted_json(&document)?.send().await?;
+    client.call_with(AddUser { access_key }, &document).await?;
     let mut record = json!({ "accessKey": name, "secretKey": secret });
     let message = if only_secret {
         format!("Changed the secret key of `{name}`.")
@@ -206,10 +202,7 @@ async fn add(
 
 async fn list(session: &Session, alias: &str) -> Result<(), Error> {
     let client = session.client(&session.parse_remote(alias)?.alias)?;
-    let (users, _): (BTreeMap<String, UserInfo>, _) =
-        AdminRequest::new(&client, Method::GET, "list-users")
-            .read_encrypted_document()
-            .await?;
+    let (users, _) = client.call(ListUsers::default()).document().await?;
     let mut groups = BTreeMap::new();
     for (name, user) in users {
         let line = format!("{:<10} {name:<21} {}", status_text(&user), user.policy_name);
@@ -220,8 +213,8 @@ async fn list(session: &Session, alias: &str) -> Result<(), Error> {
 }
 
 async fn get_user(client: &S3Client, name: &str) -> Result<UserInfo, Error> {
-    let request = AdminRequest::new(client, Method::GET, "user-info");
-    Ok(request.query("accessKey", name).read_document().await?.0)
+    let access_key = name.to_owned();
+    Ok(client.call(GetUser { access_key }).document().await?.0)
 }
 
 async fn print_merged_policy(session: &Session, alias: &str, name: &str) -> Result<(), Error> {
@@ -236,10 +229,12 @@ async fn print_merged_policy(session: &Session, alias: &str, name: &str) -> Resu
         names.extend(groups::policies(&client, group).await?);
     }
     let mut statements = Vec::new();
-    for name in &names {
-        let request =
-            AdminRequest::new(&client, Method::GET, "info-canned-policy").query("name", name);
-        let response: PolicyInfo = request.query("v", "2").read_json().await?;
+    for name in names {
+        let request = GetPolicy {
+            name,
+            with_dates: true,
+        };
+        let response: PolicyInfo = client.call(request).read_as().await?;
         match &response.policy["Statement"] {
             Value::Array(list) => statements.extend_from_slice(list),
             statement => statements.push(statement.clone()),

@@ -1,5 +1,6 @@
 //! `idp ldap`: manages LDAP providers, and the policies and access keys of LDAP users.
 
+use admin_types::routes::parameters::{Realm, SessionRealm};
 use clap::Subcommand;
 use http::{HeaderValue, Method};
 use s3_client::{ApiRequest, S3Client, child_text};
@@ -55,19 +56,21 @@ impl LdapCommand {
         match self {
             Self::Provider(provider) => provider.run(session, "ldap").await,
             Self::Policy(LdapPolicyCommand::Attach(to)) => {
-                policies::update_attachments(session, &to, "ldap", "attach").await
+                policies::update_attachments(session, &to, Realm::Ldap, "attach").await
             }
             Self::Policy(LdapPolicyCommand::Detach(from)) => {
-                policies::update_attachments(session, &from, "ldap", "detach").await
+                policies::update_attachments(session, &from, Realm::Ldap, "detach").await
             }
             Self::Policy(LdapPolicyCommand::Entities(filters)) => {
-                policies::list_entities(session, filters, "ldap").await
+                policies::list_entities(session, filters, Realm::Ldap).await
             }
             Self::Accesskey(LdapKeyCommand::CreateWithLogin { url, args }) => {
                 let client = login(session, &url).await?;
-                keys::create(session, &client, "idp/ldap/add-service-account", None, args).await
+                keys::create(session, &client, SessionRealm::Ldap, None, args).await
             }
-            Self::Accesskey(LdapKeyCommand::Common(command)) => command.run(session, "ldap").await,
+            Self::Accesskey(LdapKeyCommand::Common(command)) => {
+                command.run(session, SessionRealm::Ldap).await
+            }
         }
     }
 }

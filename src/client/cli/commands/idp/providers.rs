@@ -1,9 +1,11 @@
 //! Configuration commands shared by OIDC and LDAP identity providers.
 
-use admin_types::config::{IdpConfig, IdpSetting, IdpSummary};
+use admin_types::config::IdpSetting;
+use admin_types::routes::parameters::FormerUsers;
+use admin_types::routes::{
+    AddProvider, GetProvider, ListProviders, RebindIssuer, RemoveProvider, UpdateProvider,
+};
 use clap::{Args, Subcommand};
-use http::Method;
-use s3_client::AdminRequest;
 use serde_json::json;
 
 use crate::commands::admin::config::quote_settings;
@@ -62,17 +64,13 @@ impl RebindArgs {
         let ProviderArgs { alias, name } = &self.provider;
         let client = session.client(&session.parse_remote(alias)?.alias)?;
         let users = if self.remove_users && !self.keep_users {
-            "remove"
+            FormerUsers::Remove
         } else {
-            "keep"
+            FormerUsers::Keep
         };
-        let request = AdminRequest::new(&client, Method::POST, "idp/openid/rebind");
-        request
-            .query("configName", name)
-            .query("users", users)
-            .send()
-            .await?;
-        let record = json!({ "type": "openid", "name": name, "users": users });
+        let provider = name.clone();
+        client.call(RebindIssuer { provider, users }).await?;
+        let record = json!({ "type": "openid", "name": name, "users": users.as_str() });
         let line = format!("Accepted the current issuer of openid provider `{name}`.");
         session.output.print(record, line)
     }
@@ -115,34 +113,31 @@ impl ProviderSettingsArgs {
 impl ProviderCommand {
     /// Runs the command. `kind` is `openid` or `ldap`.
     pub(crate) async fn run(self, session: &Session, kind: &str) -> Result<(), Error> {
-        let (provider, method, text, action) = match self {
+        let is_new = matches!(self, Self::Add(_));
+        let (provider, text, action) = match self {
             Self::List { alias } => return list(session, &alias, kind).await,
             Self::Info(provider) => return provider.info(session, kind).await,
-            Self::Remove(provider) => (provider, Method::DELETE, None, "Removed"),
-            Self::Enable(provider) => {
-                let text = "enable=on".to_owned();
-                (provider, Method::POST, Some(text), "Enabled")
-            }
-            Self::Disable(provider) => {
-                let text = "enable=off".to_owned();
-                (provider, Method::POST, Some(text), "Disabled")
-            }
-            Self::Add(settings) => {
+            Self::Remove(provider) => (provider, None, "Removed"),
+            Self::Enable(provider) => (provider, Some("enable=on".to_owned()), "Enabled"),
+            Self::Disable(provider) => (provider, Some("enable=off".to_owned()), "Disabled"),
+            Self::Add(settings) | Self::Update(settings) => {
                 let (provider, text) = settings.split()?;
-                (provider, Method::PUT, Some(text), "Added")
-            }
-            Self::Update(settings) => {
-                let (provider, text) = settings.split()?;
-                (provider, Method::POST, Some(text), "Updated")
+                (
+                    provider,
+                    Some(text),
+                    if is_new { "Added" } else { "Updated" },
+                )
             }
         };
         let client = session.client(&session.parse_remote(&provider.alias)?.alias)?;
-        let request = AdminRequest::new(&client, method, &provider.path(kind));
-        let request = match text {
-            Some(text) => request.encrypted_text(&text)?,
-            None => request,
+        let call = match (kind.to_owned(), provider.name.clone(), text) {
+            (kind, name, None) => client.call(RemoveProvider { kind, name }),
+            (kind, name, Some(text)) if is_new => {
+                client.call_with(AddProvider { kind, name }, &text)
+            }
+            (kind, name, Some(text)) => client.call_with(UpdateProvider { kind, name }, &text),
         };
-        request.send().await?;
+        call.await?;
         let record = json!({ "type": kind, "name": provider.name });
         let line = format!("{action} {kind} provider `{}` successfully.", provider.name);
         session.output.print(record, line)
@@ -151,8 +146,8 @@ impl ProviderCommand {
 
 async fn list(session: &Session, alias: &str, kind: &str) -> Result<(), Error> {
     let client = session.client(&session.parse_remote(alias)?.alias)?;
-    let list = AdminRequest::new(&client, Method::GET, &format!("idp-config/{kind}"));
-    let (providers, json): (Vec<IdpSummary>, _) = list.read_encrypted_document().await?;
+    let kind = kind.to_owned();
+    let (providers, json) = client.call(ListProviders { kind }).document().await?;
     let mut lines = Vec::new();
     for provider in providers {
         let status = if provider.enabled { "on" } else { "off" };
@@ -165,14 +160,10 @@ async fn list(session: &Session, alias: &str, kind: &str) -> Result<(), Error> {
 }
 
 impl ProviderArgs {
-    fn path(&self, kind: &str) -> String {
-        format!("idp-config/{kind}/{}", self.name)
-    }
-
     async fn info(&self, session: &Session, kind: &str) -> Result<(), Error> {
         let client = session.client(&session.parse_remote(&self.alias)?.alias)?;
-        let config = AdminRequest::new(&client, Method::GET, &self.path(kind));
-        let (config, json): (IdpConfig, _) = config.read_encrypted_document().await?;
+        let (kind, name) = (kind.to_owned(), self.name.clone());
+        let (config, json) = client.call(GetProvider { kind, name }).document().await?;
         let line = |setting: &IdpSetting| {
             let origin = if setting.is_env { " (environment)" } else { "" };
             format!("{:<14} {}{origin}", setting.key, setting.value)

@@ -2,7 +2,6 @@
 
 use admin_types::replication::{BucketTarget, TargetCredentials};
 use clap::Args;
-use http::Method;
 use s3_types::{ReplicationRule, TagTarget};
 use serde_json::json;
 
@@ -231,8 +230,7 @@ impl AddArgs {
         };
         set_remote(session, &self.remote_bucket, &mut target)?;
         self.flags.apply_to_target(&mut target);
-        let request = source.admin(Method::PUT, "set-remote-target");
-        rule.target = request.encrypted_json(&target)?.read_json().await?;
+        rule.target = source.set_target(&target, None).await?;
         rules.push(rule.clone());
         let saved = async {
             source.check_kms_key(&rule.target, &target.kms_key).await?;
@@ -303,13 +301,7 @@ impl UpdateArgs {
         if changed.is_empty() {
             return Ok(());
         }
-        let request = source
-            .admin(Method::PUT, "set-remote-target")
-            .query("update", "true");
-        let request = changed
-            .iter()
-            .fold(request, |request, name| request.query(name, "true"));
-        session.warn(&request.encrypted_json(&target)?.read_warning().await?);
+        session.warn(&source.set_target(&target, Some(&changed)).warning().await?);
         source.check_kms_key(arn, &target.kms_key).await
     }
 }

@@ -7,6 +7,7 @@ use admin_types::replication::{
     BucketTarget, DiffEntry, RecentFailure, ReplicationMetrics, ResyncInfo, ResyncTarget,
     TargetStats,
 };
+use admin_types::routes::{ListReplicationFailures, ListUnreplicated};
 use clap::{Args, Subcommand};
 use http::Method;
 use s3_client::parse_document;
@@ -258,18 +259,22 @@ impl BacklogArgs {
     pub(super) async fn run(self, session: &Session) -> Result<(), Error> {
         let source = Source::resolve(session, &self.path)?;
         let is_full = self.full || self.skipped;
-        let request = if is_full {
-            (source.admin(Method::POST, "replication/diff"))
-                .query("prefix", &source.prefix)
-                .query("arn", self.arn.as_deref().unwrap_or_default())
-                .query("skipped", &self.skipped.to_string())
-                .query("verbose", &self.verbose.to_string())
+        let bucket = source.bucket.clone();
+        let mut lines = if is_full {
+            let request = ListUnreplicated {
+                bucket,
+                prefix: source.prefix.clone(),
+                arn: self.arn.unwrap_or_default(),
+                verbose: self.verbose,
+                skipped: self.skipped,
+            };
+            let call = source.client.call(request).or_query("skipped", "false");
+            call.or_query("verbose", "false").lines().await?
         } else {
-            source
-                .admin(Method::GET, "replication/mrf")
-                .query("node", &self.nodes)
+            let node = Some(self.nodes);
+            let request = ListReplicationFailures { bucket, node };
+            source.client.call(request).lines().await?
         };
-        let mut lines = request.stream_json().await?;
         while let Some(record) = lines.next().await? {
             let line = if is_full {
                 let entry: DiffEntry = parse_document("replication/diff", &record)?;

@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
-use admin_types::links::{
-    CreateLinkRequest, CreatedLink, LinkInfo, LinkKind, LinkList, LinkTarget,
-};
+use admin_types::links::{CreateLinkRequest, LinkInfo, LinkKind, LinkList, LinkTarget};
+use admin_types::routes::{CreateLink, ListLinks, RevokeLink};
 use clap::{Args, Subcommand};
 use http::{HeaderValue, Method};
-use s3_client::{AdminRequest, ApiRequest};
+use s3_client::ApiRequest;
 use serde_json::json;
 
 use crate::commands::parse_duration;
@@ -71,20 +70,26 @@ impl LinkCommand {
             Self::Create(args) => args.run(session).await,
             Self::List { alias, user, all } => {
                 let client = session.client(&session.parse_remote(&alias)?.alias)?;
-                let request = AdminRequest::new(&client, Method::GET, "share-links");
-                let request = match user {
-                    Some(user) => request.query("user", &user),
-                    None => request.query("all", &all.to_string()),
+                let call = match user {
+                    Some(user) => client.call(ListLinks {
+                        users: [user].into(),
+                        all: false,
+                    }),
+                    None => client
+                        .call(ListLinks {
+                            users: [].into(),
+                            all,
+                        })
+                        .or_query("all", "false"),
                 };
-                let LinkList { links } = request.read_json().await?;
+                let LinkList { links } = call.await?;
                 links
                     .iter()
                     .try_for_each(|link| session.output.print(json!(link), describe(link)))
             }
             Self::Revoke { alias, id } => {
                 let client = session.client(&session.parse_remote(&alias)?.alias)?;
-                let request = AdminRequest::new(&client, Method::DELETE, "share-links");
-                request.query("id", &id).send().await?;
+                client.call(RevokeLink { id: id.clone() }).await?;
                 session
                     .output
                     .print(json!({ "id": id }), format!("Revoked link `{id}`."))
@@ -132,8 +137,7 @@ impl CreateArgs {
             expires_secs: self.expire.as_secs(),
             description: self.description,
         };
-        let request = AdminRequest::new(&client, Method::POST, "share-links").json(&body);
-        let created: CreatedLink = request.read_encrypted_json().await?;
+        let created = client.call_with(CreateLink, &body).await?;
         let url = format!("{}/s/{}", base.trim_end_matches('/'), created.token);
         let mut record = json!(created);
         record["url"] = json!(url);

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use admin_types::routes::body::{Either, Lines};
+use admin_types::routes::{TestDrives, TestNetwork, TestObjects};
 use admin_types::speed_test::{
     DriveSpeed, NetworkSpeed, NodeDriveSpeed, NodeNetworkSpeed, ObjectRates, ObjectSpeed,
     SpeedTestError,
 };
 use clap::{Args, Subcommand};
-use http::Method;
-use s3_client::{AdminRequest, parse_document};
+use s3_client::{Call, parse_document};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 
@@ -67,8 +68,8 @@ pub(crate) struct DrivePerfArgs {
     serial: bool,
 }
 
-fn format_seconds(time: Duration) -> String {
-    format!("{}s", time.as_secs())
+fn whole_seconds(time: Duration) -> Duration {
+    Duration::from_secs(time.as_secs())
 }
 
 impl PerfCommand {
@@ -77,8 +78,9 @@ impl PerfCommand {
             Self::Object(objects) => objects.run(session).await,
             Self::Drive(drives) => drives.run(session).await,
             Self::Net { alias, duration } => {
-                let query = [("duration", format_seconds(duration))];
-                let results = measure(&alias, "net", &query, session).await?;
+                let client = session.client(&session.parse_remote(&alias)?.alias)?;
+                let duration = Some(whole_seconds(duration));
+                let results = measure(client.call(TestNetwork { duration })).await?;
                 print_results("net", results, format_network, session)
             }
         }
@@ -87,17 +89,9 @@ impl PerfCommand {
 
 /// Runs a speed test and collects its results, each with its original JSON.
 async fn measure<T: DeserializeOwned + Default>(
-    alias: &str,
-    kind: &str,
-    query: &[(&str, String)],
-    session: &Session,
+    call: Call<'_, Lines<Either<T, SpeedTestError>>>,
 ) -> Result<Vec<(T, Value)>, Error> {
-    let client = session.client(&session.parse_remote(alias)?.alias)?;
-    let request = AdminRequest::new(&client, Method::POST, &format!("speedtest/{kind}"));
-    let request = query
-        .iter()
-        .fold(request, |request, (name, value)| request.query(name, value));
-    let mut stream = request.stream_json().await?;
+    let mut stream = call.lines().await?;
     let mut results = Vec::new();
     while let Some(result) = stream.next().await? {
         // An error from a single node is not fatal; it is printed with the other results.
@@ -129,17 +123,14 @@ fn print_results<T>(
 
 impl ObjectPerfArgs {
     async fn run(self, session: &Session) -> Result<(), Error> {
-        let parameters = match self.concurrent {
-            Some(count) => ("concurrent", count.to_string()),
-            None => ("autotune", "true".to_owned()),
+        let client = session.client(&session.parse_remote(&self.alias)?.alias)?;
+        let request = TestObjects {
+            size: Some(self.size),
+            concurrency: self.concurrent.map(u64::from),
+            duration: Some(whole_seconds(self.duration)),
+            autotune: self.concurrent.is_none(),
         };
-        let size = ("size", self.size.to_string());
-        let query = [
-            size,
-            ("duration", format_seconds(self.duration)),
-            parameters,
-        ];
-        let results = measure(&self.alias, "object", &query, session).await?;
+        let results = measure(client.call(request)).await?;
         let sum = |(result, _): &(ObjectSpeed, Value)| result.total_throughput();
         let best = results.into_iter().max_by_key(sum);
         print_results(
@@ -153,12 +144,13 @@ impl ObjectPerfArgs {
 
 impl DrivePerfArgs {
     async fn run(self, session: &Session) -> Result<(), Error> {
-        let query = [
-            ("filesize", self.filesize.to_string()),
-            ("blocksize", self.blocksize.to_string()),
-            ("serial", self.serial.to_string()),
-        ];
-        let results = measure(&self.alias, "drive", &query, session).await?;
+        let client = session.client(&session.parse_remote(&self.alias)?.alias)?;
+        let request = TestDrives {
+            size: Some(self.filesize),
+            block_size: Some(self.blocksize),
+            serial: self.serial,
+        };
+        let results = measure(client.call(request).or_query("serial", "false")).await?;
         print_results("drive", results, format_drives, session)
     }
 }

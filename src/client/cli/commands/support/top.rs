@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use admin_types::diagnostics::LockEntry;
+use admin_types::routes::{ListLocks, StreamMetrics};
 use clap::Subcommand;
-use http::Method;
-use s3_client::{AdminRequest, parse_document};
+use s3_client::parse_document;
 use serde_json::Value;
 
 use crate::error::Error;
@@ -45,11 +45,8 @@ impl TopCommand {
 
 async fn locks(alias: &str, count: usize, session: &Session) -> Result<(), Error> {
     let client = session.client(&session.parse_remote(alias)?.alias)?;
-    let request = AdminRequest::new(&client, Method::GET, "top/locks");
-    let locks: Vec<Value> = request
-        .query("count", &count.to_string())
-        .read_json()
-        .await?;
+    let count = Some(count);
+    let locks: Vec<Value> = client.call(ListLocks { count }).read_as().await?;
     locks.into_iter().try_for_each(|json| {
         let lock: LockEntry = parse_document("top/locks", &json)?;
         let elapsed = Duration::from_nanos(lock.elapsed);
@@ -65,12 +62,17 @@ async fn network(alias: &str, count: Option<u32>, session: &Session) -> Result<(
     let client = session.client(&session.parse_remote(alias)?.alias)?;
     // Request one extra sample as the baseline.
     let samples = count.map_or(0, |count| count.saturating_add(1));
-    let request = AdminRequest::new(&client, Method::GET, "metrics")
-        .query("types", "32")
-        .query("interval", "1s")
-        .query("n", &samples.to_string())
-        .query("by-host", "true");
-    let mut samples = request.stream_json().await?;
+    let request = StreamMetrics {
+        types: Some(32),
+        interval: Some(Duration::from_secs(1)),
+        count: Some(samples),
+        by_node: true,
+        ..Default::default()
+    };
+    let call = client
+        .call(request)
+        .without(&["hosts", "disks", "by-jobID"]);
+    let mut samples = call.lines().await?;
     let mut before = Traffic::new();
     while let Some(sample) = samples.next().await? {
         let now = parse_traffic(&sample);
