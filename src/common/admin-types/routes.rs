@@ -59,11 +59,26 @@ pub struct Target {
 
 impl Target {
     fn add(&mut self, name: &str, value: &str) {
-        let placeholder = format!("{{{name}}}");
-        match self.path.rfind(&placeholder) {
-            Some(at) => self.path.replace_range(at..at + placeholder.len(), value),
-            None => self.query.push((name.to_owned(), value.to_owned())),
-        }
+        self.query.push((name.to_owned(), value.to_owned()));
+    }
+
+    /// Moves the parameters that the path names from the query into it. Their values stay text.
+    fn fill_path(mut self) -> Self {
+        let segments = self.path.split('/').map(|segment| {
+            let name = segment
+                .strip_prefix('{')
+                .and_then(|it| it.strip_suffix('}'));
+            match self
+                .query
+                .iter()
+                .position(|(key, _)| Some(key.as_str()) == name)
+            {
+                Some(at) => self.query.remove(at).1,
+                None => segment.to_owned(),
+            }
+        });
+        self.path = Vec::from_iter(segments).join("/");
+        self
     }
 }
 

@@ -49,7 +49,7 @@ macro_rules! routes {
                     $($(
                         <$kind as Parameter>::render(&self.$field, key!($field $($key)?), &mut target);
                     )+)?
-                    target
+                    target.fill_path()
                 }
             }
         )*)*

@@ -241,6 +241,18 @@ fn check_round_trip<R: Request + PartialEq + Debug>() {
 }
 
 #[test]
+fn value_in_a_path_is_not_a_placeholder() {
+    let target = routes::Heal {
+        scope: "bucket/{clientToken}".to_owned(),
+        token: Some("t".to_owned()),
+        ..Default::default()
+    }
+    .target();
+    assert_eq!(target.path, "/minio/admin/v3/heal/bucket/{clientToken}");
+    assert_eq!(target.query[0], ("clientToken".to_owned(), "t".to_owned()));
+}
+
+#[test]
 fn router_parses_what_a_client_renders() {
     macro_rules! check_all {
         ($($name:ident $(: $marker:ident)?,)*) => {
