@@ -71,15 +71,13 @@ impl S3Client {
     fn send_admin(
         &self,
         request: Result<ApiRequest, Error>,
-        is_encrypted: bool,
-        is_json: bool,
+        is_encrypted: fn(&[u8]) -> bool,
     ) -> BoxFuture<'_, Result<(ApiResponse, Error), Error>> {
         Box::pin(async move {
             let (secret, request) = (self.require_secret()?, request?);
             let mut response = self.send(&request).await?;
             let invalid = Error::InvalidResponse(request.key);
-            // Older servers send an empty body for some operations.
-            if is_encrypted && !(is_json && response.body.is_empty()) {
+            if is_encrypted(&response.body) {
                 let Some(plaintext) = decrypt_payload(secret, &response.body) else {
                     return Err(invalid);
                 };
@@ -171,15 +169,13 @@ pub type Pending<'a> = BoxFuture<'a, Result<(), Error>>;
 impl<'a, Kind: Buffered> Call<'a, Kind> {
     /// Discards the response without parsing it.
     pub fn send(self) -> Pending<'a> {
-        let sent = self.client.send_admin(self.request, false, false);
+        let sent = self.client.send_admin(self.request, |_| false);
         Box::pin(sent.map_ok(drop))
     }
 
     /// Returns the headers and the decrypted body.
     pub async fn response(self) -> Result<ApiResponse, Error> {
-        let sent = self
-            .client
-            .send_admin(self.request, Kind::IS_ENCRYPTED, Kind::IS_JSON);
+        let sent = self.client.send_admin(self.request, Self::is_encrypted);
         Ok(sent.await?.0)
     }
 
@@ -210,10 +206,13 @@ impl<'a, Kind: Buffered> Call<'a, Kind> {
         .await
     }
 
+    fn is_encrypted(body: &[u8]) -> bool {
+        // Older servers send an empty body for some operations.
+        Kind::IS_ENCRYPTED && !(Kind::IS_JSON && body.is_empty())
+    }
+
     async fn read<T>(self, parse: fn(Bytes) -> Option<T>) -> Result<T, Error> {
-        let sent = self
-            .client
-            .send_admin(self.request, Kind::IS_ENCRYPTED, Kind::IS_JSON);
+        let sent = self.client.send_admin(self.request, Self::is_encrypted);
         let (response, invalid) = sent.await?;
         parse(response.body).ok_or(invalid)
     }
