@@ -21,15 +21,22 @@ fn parse(line: &str) -> Result<Box<dyn Operation>, ErrorCode> {
     table::parse(method, path, query).map_err(|error| error.code)
 }
 
+#[derive(PartialEq)]
+enum Sender {
+    User,
+    Root,
+    Console,
+}
+
 /// Returns what the user `ann` needs for a request.
-fn access(line: &str, is_root: bool, is_console: bool) -> Access {
+fn access(line: &str, sender: Sender) -> Access {
     let operation = parse(line).unwrap_or_else(|code| panic!("{line}: {code:?}"));
     operation.access(&Caller {
         identity: &Identity::Anonymous,
         state: &State::default(),
         account: "ann",
-        is_root,
-        is_console,
+        is_root: sender == Sender::Root,
+        is_console: sender == Sender::Console,
         default_master_key: "default",
     })
 }
@@ -102,7 +109,7 @@ fn every_handler_requires_what_its_row_documents() {
     let mut self_service = BTreeSet::new();
     for route in ROUTES {
         let line = sample_line(route);
-        let required = access(&line, false, false);
+        let required = access(&line, Sender::User);
         let documented = parse_actions(route.actions);
         if route.permission == Permission::Selected {
             assert!(
@@ -118,7 +125,7 @@ fn every_handler_requires_what_its_row_documents() {
             is_reserved || route.permission == Permission::Root,
             "{line}"
         );
-        assert_eq!(access(&line, true, false).is_denied, is_reserved, "{line}");
+        assert_eq!(access(&line, Sender::Root).is_denied, is_reserved, "{line}");
         self_service.extend(required.is_self_service.then_some(route.path));
     }
     // These requests name no other account.
@@ -165,12 +172,12 @@ fn parameters_select_the_action() {
             Action::ListUsers,
         ),
     ] {
-        assert_eq!(access(line, false, false).any_of, [action], "{line}");
+        assert_eq!(access(line, Sender::User).any_of, [action], "{line}");
     }
-    let sign_out = access("POST revoke-tokens/builtin", false, true).any_of;
+    let sign_out = access("POST revoke-tokens/builtin", Sender::Console).any_of;
     assert_eq!(sign_out, [Action::RemoveServiceAccount, Action::AssumeRole]);
-    assert!(access("POST layout/remove?force=true", false, false).is_denied);
-    assert!(!access("POST layout/remove?force=true", true, false).is_denied);
+    assert!(access("POST layout/remove?force=true", Sender::User).is_denied);
+    assert!(!access("POST layout/remove?force=true", Sender::Root).is_denied);
 }
 
 #[test]
@@ -189,7 +196,7 @@ fn self_service_covers_only_the_own_account() {
         ("POST revoke-tokens/openid?fullRevoke=true", false),
     ] {
         assert_eq!(
-            access(line, false, false).is_self_service,
+            access(line, Sender::User).is_self_service,
             expected,
             "{line}"
         );
@@ -216,7 +223,7 @@ fn policies_can_limit_requests_to_a_bucket_or_master_key() {
         ("POST kms/v1/key/rotate?key-id=k", key("k")),
         ("GET kms/key/status?key-id=", key("default")),
     ] {
-        assert_eq!(access(line, false, false).resource, resource, "{line}");
+        assert_eq!(access(line, Sender::User).resource, resource, "{line}");
     }
 }
 
@@ -300,9 +307,9 @@ fn parses_the_parameters_of_mc() {
         );
     }
     for (target, per_node, dry_run) in [
-        ("?action=stop", false, false),
-        ("?action=stop&type=2&dry-run=false", true, false),
-        ("?action=stop&dry-run=true", false, true),
+        ("?action=stop", Sender::User),
+        ("?action=stop&type=2&dry-run=false", Sender::Root),
+        ("?action=stop&dry-run=true", Sender::Console),
     ] {
         let flags = RolloutFlags {
             dry_run,
