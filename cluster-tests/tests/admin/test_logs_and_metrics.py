@@ -164,6 +164,7 @@ def test_metrics_report_capacity_and_offline_drives():
 
 def test_generated_credentials_are_printed_once_and_persist():
     with Server(variables={"SARSEN_ROOT_USER": "", "SARSEN_ROOT_PASSWORD": "", "SARSEN_DEV": "off"}) as server:
+        wait_until("the banner is printed", lambda: "S3 API: ready" in server.log.read_text())
         text = server.log.read_text()
         user, password = (
             re.search(rf"^{name} +(\S+)$", text, re.MULTILINE)[1] for name in ("Root user", "Root password")
