@@ -135,7 +135,11 @@ impl<T> FromIterator<(PathBuf, CopyResult<T>)> for LocalCopies<T> {
                 Err(error) => unusable.push((path, error)),
             }
         }
-        Self { intact, missing, unusable }
+        Self {
+            intact,
+            missing,
+            unusable,
+        }
     }
 }
 
@@ -230,7 +234,10 @@ mod tests {
         }
         let errors = Vec::from_iter(read(&all).unusable.into_iter().map(|(_, error)| error));
         use CopyError::{Damaged, TooNew, Unreadable};
-        assert!(matches!(errors[..], [Damaged, TooNew(_), Unreadable(_), Unreadable(_)]));
+        assert!(matches!(
+            errors[..],
+            [Damaged, TooNew(_), Unreadable(_), Unreadable(_)]
+        ));
     }
 
     #[test]

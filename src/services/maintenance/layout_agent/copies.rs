@@ -31,12 +31,17 @@ async fn load_newest(mover: &Mover) -> Option<Option<Layout>> {
     let mut encoded = mover.load_layouts().await?;
     encoded.dedup();
     let decode = |bytes: &[u8]| -> CopyResult<Layout> { Ok(Some(serde_json::from_slice(bytes)?)) };
-    let copies = LocalCopies::from_iter(encoded.iter().map(|bytes| (PathBuf::new(), decode(bytes))));
+    let copies =
+        LocalCopies::from_iter(encoded.iter().map(|bytes| (PathBuf::new(), decode(bytes))));
     for (_, error) in &copies.unusable {
         tracing::error!(%error, "failed to decode a drive's copy of the layout");
     }
     let newest = copies.newest(|copy| copy.revision);
-    Some(newest.inspect(|newest| mover.require_revision(newest.revision)).cloned())
+    Some(
+        newest
+            .inspect(|newest| mover.require_revision(newest.revision))
+            .cloned(),
+    )
 }
 
 impl Agent {
