@@ -307,9 +307,9 @@ fn parses_the_parameters_of_mc() {
         );
     }
     for (target, per_node, dry_run) in [
-        ("?action=stop", Sender::User),
-        ("?action=stop&type=2&dry-run=false", Sender::Root),
-        ("?action=stop&dry-run=true", Sender::Console),
+        ("?action=stop", false, false),
+        ("?action=stop&type=2&dry-run=false", true, false),
+        ("?action=stop&dry-run=true", false, true),
     ] {
         let flags = RolloutFlags {
             dry_run,
