@@ -49,10 +49,18 @@ impl HistoryFile {
         serde_json::from_slice(text).ok().filter(|_| is_intact)
     }
 
-    /// Reads a file. An unusable one requires no secret, and opens with none.
+    /// Reads a file. A missing or damaged one requires no secret, and opens with none. Returns
+    /// `None` on an I/O error.
+    fn try_read(file: CopyFile<'_>) -> Option<Self> {
+        match file.read(|bytes| Self::decode(bytes).ok_or(CopyError::Damaged)) {
+            Err(CopyError::Unreadable(_)) => None,
+            read => Some(read.ok().flatten().unwrap_or_default()),
+        }
+    }
+
+    /// Like [`Self::try_read`], but treats an unreadable file as missing.
     fn read(file: CopyFile<'_>) -> Self {
-        let read = file.read(|bytes| Self::decode(bytes).ok_or(CopyError::Damaged));
-        read.ok().flatten().unwrap_or_default()
+        Self::try_read(file).unwrap_or_default()
     }
 
     fn decrypt<'a>(&'a self, secret: &'a ClusterSecret) -> impl Iterator<Item = SecretHistory> {
@@ -71,9 +79,9 @@ fn file_on(drive: &Path) -> CopyFile<'_> {
     CopyFile::OnDrive(BootstrapFile::SecretHistory, drive)
 }
 
-/// Whether a drive has records of a secret that `history` lacks. They must not be overwritten.
+/// Whether a drive may have records of a secret that `history` lacks. They must not be overwritten.
 pub(super) fn needs_unknown_secret(drive: &Path, history: &SecretHistory) -> bool {
-    !history.has_version(HistoryFile::read(file_on(drive)).required)
+    HistoryFile::try_read(file_on(drive)).is_none_or(|file| !history.has_version(file.required))
 }
 
 /// Why a secret does not open the drives.
@@ -232,6 +240,17 @@ mod tests {
             let file = HistoryFile::new(&histories).unwrap();
             assert_eq!(open_with_each(&file), expected, "{stored:?}");
         }
+    }
+
+    #[test]
+    fn unreadable_file_may_need_an_unknown_secret() {
+        let (dir, history) = (tempfile::tempdir().unwrap(), &histories()[0]);
+        let path = dir.path().join("sarsen.history");
+        std::fs::write(&path, "damaged").unwrap();
+        assert!(!needs_unknown_secret(dir.path(), history));
+        std::fs::remove_file(&path).unwrap();
+        std::os::unix::fs::symlink(&path, &path).unwrap();
+        assert!(needs_unknown_secret(dir.path(), history));
     }
 
     #[test]

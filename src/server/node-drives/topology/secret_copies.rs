@@ -157,12 +157,14 @@ fn decode_file(deployment: DeploymentId, file: &[u8]) -> Option<Vec<DriveShare>>
     (checksum(deployment, shares) == *sum).then(|| decoded.collect())?
 }
 
-/// Reads a drive's shares, newest first. Returns `None` if its file is unreadable, damaged or from
-/// another deployment.
-pub(super) fn read_file(deployment: DeploymentId, drive: &Path) -> Option<Vec<DriveShare>> {
+/// Reads a drive's shares, newest first. A file from another deployment counts as damaged.
+pub(super) fn read_file(
+    deployment: DeploymentId,
+    drive: &Path,
+) -> Result<Vec<DriveShare>, CopyError> {
     let decode = |file: &[u8]| decode_file(deployment, file).ok_or(CopyError::Damaged);
     let held = CopyFile::OnDrive(BootstrapFile::SecretCopies, drive).read(decode);
-    held.ok().map(Option::unwrap_or_default)
+    held.map(Option::unwrap_or_default)
 }
 
 /// Groups the shares that have the same key, and combines each group that is large enough.

@@ -10,7 +10,7 @@ use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
 use cluster_state::{ClusterSecret, ClusterState};
-use drive::{BootstrapFile, CopyFile, Drive, FormatLevel};
+use drive::{BootstrapFile, CopyError, CopyFile, Drive, FormatLevel};
 use futures_util::future::BoxFuture;
 use membership::Membership;
 use parking_lot::Mutex;
@@ -304,7 +304,11 @@ impl Topology {
                 let level_9 = BootstrapFile::SecretShare.read(path);
                 note(&survey.has_level_9, !matches!(level_9, Ok(None)));
                 let held = read_file(deployment, path);
-                note(&survey.has_outdated, held.is_none());
+                note(&survey.has_outdated, held.is_err());
+                // A new file would lack the shares that could not be read.
+                if let Err(CopyError::Unreadable(_)) = held {
+                    return index.is_none();
+                }
                 let held = held.unwrap_or_default();
                 for share in &held {
                     let is_outdated = plan.relevance(index, share) != Relevance::Current;
@@ -337,7 +341,7 @@ impl Topology {
             // An outdated share does not keep a failed drive from being unplugged.
             let is_read_only = handle.status() == drive::Status::ReadOnly;
             move |path: &Path| {
-                let held = read_file(deployment, path);
+                let held = read_file(deployment, path).ok();
                 let mut kept = held.clone().unwrap_or_default();
                 kept.retain(|share| is_kept(plan.relevance(index, share)));
                 // A holder's file may just have been written, so a failed read must not remove it.

@@ -60,3 +60,21 @@ fn old_copies_stay_until_peers_confirm_the_new_ones() {
     let held = secret_copies::read_file(DEPLOYMENT, &dir.path().join("1/1")).unwrap();
     assert_eq!(held.iter().filter(|share| share.is_encrypted()).count(), 2);
 }
+
+#[test]
+fn unreadable_shares_are_not_overwritten() {
+    let dir = tempfile::tempdir().unwrap();
+    let mut topology = start(dir.path(), 1, Some(DEPLOYMENT)).unwrap();
+    topology.secret_location = SecretLocation::File(dir.path().join("cluster-secret"));
+    let secret = topology.cipher.history().current();
+    let store = || topology.store_secret(&secret, "password", drive::FormatLevel::V10);
+    // Reading a link to itself fails, but replacing it does not.
+    let path = dir.path().join("1/1/sarsen.secret");
+    let _ = fs::remove_file(&path);
+    std::os::unix::fs::symlink(&path, &path).unwrap();
+    assert!(!store().is_written);
+    assert!(path.is_symlink());
+    fs::remove_file(&path).unwrap();
+    fs::write(&path, "damaged").unwrap();
+    assert!(store().is_written);
+}
