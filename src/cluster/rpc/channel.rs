@@ -69,9 +69,12 @@ pub(crate) enum TrafficClass {
 
 impl TrafficClass {
     /// Returns the keep-alive timeout. A ping queues behind data, so shard channels get longer.
+    ///
+    /// The control connection takes a silent peer's drives offline, which must happen within 3 s.
     pub(crate) fn ping_timeout(self) -> Duration {
         match self {
-            Self::Control | Self::Calls => Duration::from_secs(3) - PING_INTERVAL,
+            Self::Control => Duration::from_millis(2750) - PING_INTERVAL,
+            Self::Calls => Duration::from_secs(3) - PING_INTERVAL,
             Self::Shards => Duration::from_secs(5) - PING_INTERVAL,
         }
     }
