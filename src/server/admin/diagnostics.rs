@@ -1,6 +1,6 @@
 //! Profiles and record inspection, and the other diagnostics.
 
-mod locks;
+pub(crate) mod locks;
 pub(crate) mod metrics;
 pub(crate) mod speedtest;
 mod trace;

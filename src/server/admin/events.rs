@@ -150,7 +150,10 @@ async fn manage_backlog(
         ));
     }
     let (report, unreachable_nodes) = manage_on_nodes(&op, admin).await;
-    let mut report = report.ok_or_else(|| invalid_argument(unknown_target))?;
+    let mut report = report.ok_or_else(|| match unreachable_nodes.join(", ").as_str() {
+        "" => invalid_argument(unknown_target),
+        nodes => invalid_argument(format!("{unknown_target} No response from {nodes}.")),
+    })?;
     if let Some(target) = target {
         report.merge(manage_changes(&op, &target, admin).await?);
     }

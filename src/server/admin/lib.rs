@@ -34,6 +34,7 @@ mod import;
 mod jobs;
 mod kms;
 mod layout;
+mod level_9;
 mod node_admin;
 mod node_ca;
 pub mod operator;

@@ -13,6 +13,7 @@ use types::NodeId;
 
 use crate::cluster::calls::{self, NodeHandler, UNSUPPORTED, to_document};
 use crate::diagnostics::speedtest::network;
+use crate::level_9;
 use crate::update::Updater;
 
 /// Handles the admin requests of other nodes.
@@ -42,10 +43,6 @@ async fn execute(
         Request::GetDriveUsage(request) => {
             Response::GetDriveUsage(report_drive_usage(&node.topology, request).await)
         }
-        Request::ControlService(request) => {
-            routes::ControlService::execute(decode(request.action)?, node).await?;
-            Response::ControlService(Empty {})
-        }
         Request::GetRolloutReport(request) => Response::GetRolloutReport(updater.report(request)),
         Request::ReadBinary(request) => Response::ReadBinary(pb::ReadBinaryResponse {
             data: updater.read_binary(request).await?,
@@ -62,7 +59,6 @@ async fn execute(
             let lines = node.sources.poll_feed(feed_id, &filter).await.into();
             Response::PollEvents(pb::PollEventsResponse { lines })
         }
-        Request::GetFacts(_) => Response::GetFacts(to_document(&node.facts().await)?),
         Request::GetActivity(request) => {
             let activity = routes::ListTopUsers::execute(request.buckets, node).await?;
             Response::GetActivity(to_document(&activity)?)
@@ -84,6 +80,7 @@ async fn execute(
         Request::Download(request) => Response::Download(pb::DownloadResponse {
             data: network::send(decode(request.len)?)?.into(),
         }),
+        request => level_9::serve(request, node).await?,
     })
 }
 

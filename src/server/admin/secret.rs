@@ -276,7 +276,9 @@ impl Handler for routes::GetSecretStatus {
         let reports = collect_reports(admin).await;
         let state = admin.node.cluster_state.view();
         let describe = |(node, address)| {
-            let report = reports.get(&node);
+            // Below level 10 there is no rotation, and a node may lack this operation.
+            let may_rotate = state.format_level >= FormatLevel::V10;
+            let report = reports.get(&node).filter(|it| it.is_ok() || may_rotate);
             NodeSecret {
                 address,
                 phase: report.map(|report| phase_of(report, &state)),

@@ -8,12 +8,11 @@ use admin_types::service::{NodeResult, ServiceResponse};
 use admin_types::update::UpdateStatus;
 use auth::Action;
 use proto::node_control::ServiceAction;
-use proto::{Convert, admin as pb};
 use s3_types::{ErrorCode, S3Error};
 use server_node::local_node::LocalNode;
 
 use crate::cluster::ClusterAdmin;
-use crate::cluster::calls::{ByNode, NodeHandler, PEER_TIMEOUT, Peer};
+use crate::cluster::calls::{ByNode, NodeHandler, PEER_TIMEOUT};
 use crate::context::AdminContext;
 use crate::handler::Handler;
 use crate::handler::access::{Access, Caller};
@@ -101,13 +100,6 @@ impl NodeHandler for routes::ControlService {
         tracing::info!(?action, "received operator request");
         node.control.apply(action);
         Ok(())
-    }
-
-    async fn send(action: ServiceAction, peer: Peer<'_>) -> Result<(), String> {
-        let action = action.to_proto();
-        peer.call(pb::ControlServiceRequest { action })
-            .await
-            .map(drop)
     }
 }
 

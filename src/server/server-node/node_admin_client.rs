@@ -9,7 +9,7 @@ use membership::{Member, Membership};
 use node_join::ClusterHandle;
 use proto::Method;
 use proto::admin::Request;
-use rpc::{Peers, RpcServer, Traffic};
+use rpc::{CallError, Peers, RpcServer, Traffic};
 use types::NodeId;
 
 /// Default time limit for a response.
@@ -87,6 +87,16 @@ impl NodeAdminClient {
     ) -> Result<M::Response, String> {
         let response = self.peers.call_admin(node, request, time_limit).await;
         response.map_err(|error| error.to_string())
+    }
+
+    /// Like [`Self::call_with_timeout`], but an error tells whether the request was executed.
+    pub async fn try_call<M: Method<Request>>(
+        &self,
+        node: NodeId,
+        request: M,
+        time_limit: Duration,
+    ) -> Result<M::Response, CallError> {
+        self.peers.call_admin(node, request, time_limit).await
     }
 
     /// Sends a request to all live peers concurrently.

@@ -1,4 +1,4 @@
-//! The request of `node_admin.proto` that acts on the server process.
+//! The admin request that acts on the server process.
 
 use serde::{Deserialize, Serialize};
 

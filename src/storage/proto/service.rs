@@ -28,6 +28,13 @@ pub trait Method<S: Call>: Call + Into<S> {
     fn extract_response(response: S::Response) -> Option<Self::Response>;
 }
 
+/// The request enum stands for a method that is chosen at run time.
+impl<S: Call> Method<S> for S {
+    fn extract_response(response: S::Response) -> Option<S::Response> {
+        Some(response)
+    }
+}
+
 /// The request or response of any method of a service.
 pub trait ServiceMessage: Sized {
     /// The common prefix of the gRPC paths of the service.

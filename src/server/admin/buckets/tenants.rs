@@ -7,11 +7,10 @@ use admin_types::routes::parameters::invalid_argument;
 use admin_types::tenants::{Activity, ActivityReport, RateLimit, RateLimits, Scope};
 use auth::normalize_name;
 use cluster_state::{Command, ROOT_PRINCIPAL, Subject};
-use proto::admin::ActivityRequest;
 use s3_types::{ErrorCode, S3Error};
 use server_node::local_node::LocalNode;
 
-use crate::cluster::calls::{NodeHandler, Peer, from_document};
+use crate::cluster::calls::NodeHandler;
 use crate::context::AdminContext;
 use crate::handler::Handler;
 use crate::response::{AdminResponse, json_response};
@@ -50,10 +49,6 @@ impl NodeHandler for routes::ListTopUsers {
         let scope = if buckets { Scope::Bucket } else { Scope::User };
         let activity = node.sources.admission.meters().activity(scope);
         Ok(admission::busiest(activity, NODE_REPORT_LEN_MAX))
-    }
-
-    async fn send(buckets: bool, peer: Peer<'_>) -> Result<Self::Output, String> {
-        from_document(peer.call(ActivityRequest { buckets }).await?)
     }
 }
 

@@ -9,12 +9,11 @@ use std::time::Duration;
 use admin_types::routes::{self, OnNodes, Request, Route};
 use bytes::Bytes;
 use futures_util::future::{BoxFuture, join_all};
-use proto::Method;
 use proto::admin::{self as pb, JsonDocument};
+use rpc::CallError;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use server_node::local_node::LocalNode;
-use server_node::node_admin_client::NodeAdminClient;
 use types::NodeId;
 
 use crate::cluster::ClusterAdmin;
@@ -40,34 +39,6 @@ pub(crate) trait NodeHandler: OnNodes {
         input: Self::Input,
         node: &LocalNode,
     ) -> impl Future<Output = Result<Self::Output, String>> + Send;
-
-    /// Has a peer execute its part. Only an operation with its own method in `node_admin.proto`
-    /// overrides this.
-    fn send(
-        input: Self::Input,
-        peer: Peer<'_>,
-    ) -> impl Future<Output = Result<Self::Output, String>> + Send {
-        let request = to_request::<Self>(&input);
-        async move { from_document(peer.call(request?).await?) }
-    }
-}
-
-/// Another node, and the time limit for its response.
-pub(crate) struct Peer<'a> {
-    client: &'a NodeAdminClient,
-    node: NodeId,
-    timeout: Duration,
-}
-
-impl Peer<'_> {
-    pub(crate) async fn call<M: Method<pb::Request>>(
-        self,
-        request: M,
-    ) -> Result<M::Response, String> {
-        self.client
-            .call_with_timeout(self.node, request, self.timeout)
-            .await
-    }
 }
 
 impl ClusterAdmin {
@@ -92,13 +63,25 @@ impl ClusterAdmin {
         if node == self.node.topology.node_id {
             return Box::pin(R::execute(input, &self.node));
         }
+        let request = to_request::<R>(&input);
+        Box::pin(async move { from_document(self.send(node, request?, timeout).await?) })
+    }
+
+    /// Has a peer execute its part. A peer that lacks the operation fails like an unreachable one.
+    async fn send(
+        &self,
+        peer: NodeId,
+        request: pb::ExecuteRequest,
+        timeout: Duration,
+    ) -> Result<JsonDocument, String> {
         let client = &self.node.admin_client;
-        let peer = Peer {
-            client,
-            node,
-            timeout,
-        };
-        Box::pin(R::send(input, peer))
+        let response = client.try_call(peer, request.clone(), timeout).await;
+        if let Err(CallError::Rejected(_)) = response
+            && let Some(response) = self.send_to_level_9(peer, &request, timeout).await
+        {
+            return response;
+        }
+        response.map_err(|error| error.to_string())
     }
 
     /// Calls `nodes` concurrently.
@@ -132,7 +115,7 @@ impl ClusterAdmin {
 }
 
 /// Returns the name of an operation on the wire.
-fn operation_name(route: &Route) -> String {
+pub(crate) fn operation_name(route: &Route) -> String {
     format!("{} {}", route.method, route.path)
 }
 
@@ -185,7 +168,7 @@ pub(crate) fn to_document(value: &impl Serialize) -> Result<JsonDocument, String
 }
 
 /// Parses a document that another node returned.
-pub(crate) fn from_document<T: DeserializeOwned>(document: JsonDocument) -> Result<T, String> {
+fn from_document<T: DeserializeOwned>(document: JsonDocument) -> Result<T, String> {
     serde_json::from_slice(&document.json).map_err(|error| error.to_string())
 }
 

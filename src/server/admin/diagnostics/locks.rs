@@ -21,10 +21,10 @@ const DEFAULT_COUNT: usize = 10;
 #[derive(Serialize, Deserialize)]
 pub(crate) struct LockedKey {
     /// The bucket ID.
-    bucket: u64,
-    key: String,
+    pub(crate) bucket: u64,
+    pub(crate) key: String,
     /// How long the key has had writes in progress.
-    held_ms: u64,
+    pub(crate) held_ms: u64,
 }
 
 impl Handler for routes::ListLocks {

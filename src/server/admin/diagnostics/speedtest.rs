@@ -2,8 +2,8 @@
 
 mod drives;
 pub(crate) mod network;
-mod objects;
-mod request;
+pub(crate) mod objects;
+pub(crate) mod request;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -14,7 +14,6 @@ use futures_util::future::{BoxFuture, join_all};
 use membership::NodeDriveStatus;
 use node_drives::sharing::{shared_disks, shared_metadata_disks, space_shares};
 use node_drives::topology::LayoutView;
-use proto::admin::FactsRequest;
 use s3_types::S3Error;
 use server_host::certs::trust::client_config;
 use server_node::local_node::LocalNode;
@@ -29,7 +28,7 @@ use super::probe_ldap;
 use crate::advisor::evaluate;
 use crate::advisor::facts::{DriveFacts, Facts, RolloutFacts};
 use crate::cluster::ClusterAdmin;
-use crate::cluster::calls::{NodeHandler, Peer, from_document};
+use crate::cluster::calls::NodeHandler;
 use crate::context::AdminContext;
 use crate::handler::Handler;
 
@@ -65,10 +64,6 @@ impl NodeHandler for routes::GetAdvice {
 
     async fn execute((): (), node: &LocalNode) -> Result<Self::Output, String> {
         Ok(node.facts().await)
-    }
-
-    async fn send((): (), peer: Peer<'_>) -> Result<NodeFacts, String> {
-        from_document(peer.call(FactsRequest {}).await?)
     }
 }
 

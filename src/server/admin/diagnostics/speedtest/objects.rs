@@ -37,20 +37,20 @@ const DELETE_CONCURRENCY: usize = 32;
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct Phase {
     /// The ID of the temporary bucket.
-    bucket: u64,
+    pub(crate) bucket: u64,
     /// The size of each object, in bytes.
-    size: u64,
-    concurrency: usize,
-    duration: Duration,
+    pub(crate) size: u64,
+    pub(crate) concurrency: usize,
+    pub(crate) duration: Duration,
     /// The number of objects that are available to read. `None` in the write phase.
-    written: Option<u64>,
+    pub(crate) written: Option<u64>,
 }
 
 #[derive(Clone, Default, Serialize, Deserialize)]
 pub(crate) struct PhaseResult {
     /// The number of objects that were written or read.
-    objects: u64,
-    elapsed: Duration,
+    pub(crate) objects: u64,
+    pub(crate) elapsed: Duration,
 }
 
 type NodeResults = BTreeMap<NodeId, Result<PhaseResult, String>>;
