@@ -9,7 +9,7 @@ from harness import SECRET, USER, Server, assert_error
 from harness.admin_api import admin_request
 from harness.cli import client_and_bucket
 from harness.cluster.clocks import Clock
-from harness.iam import admin, create_link, grant, new_user
+from harness.iam import admin, create_link, grant, new_service_account, new_user
 from harness.multipart import complete_upload, create_upload, upload_parts
 
 
@@ -59,6 +59,13 @@ def test_links_grant_only_their_target(server):
             "POST bulk-jobs",
         ):
             admin_request(server, *route.split(), code=403, **link)
+
+
+def test_access_key_with_only_the_name_of_a_link_can_describe_itself(server):
+    name, _ = new_user(server, "readwrite")
+    user, secret = new_service_account(admin(server, name, SECRET), name="share-link")
+    for route, code in {"whoami": 200, "access/actions": 200, "share-links/self": 403, "bulk-jobs": 403}.items():
+        admin_request(server, "GET", route, code=code, user=user, secret=secret)
 
 
 @pytest.mark.parametrize("versioning", ["Suspended", "Enabled"])

@@ -138,6 +138,11 @@ impl ServiceAccount {
         self.name == LINK_ACCOUNT_NAME
     }
 
+    /// Returns whether the account has the name, the policy and the expiry of a share link.
+    pub fn is_link(&self) -> bool {
+        self.expires_ms.is_some() && self.link_target().is_some()
+    }
+
     /// Returns what the account shares, if it is that of a share link.
     pub fn link_target(&self) -> Option<LinkTarget> {
         link_policy::parse(self.policy.as_ref().filter(|_| self.has_link_name())?)

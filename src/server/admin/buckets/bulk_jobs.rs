@@ -15,8 +15,13 @@ use crate::context::AdminContext;
 use crate::context::delegation::CredentialLimits;
 use crate::context::read_only::check_not_standby;
 use crate::handler::Handler;
+use crate::handler::access::{Access, Caller};
 
 impl Handler for routes::PreviewBulkJob {
+    fn refine(&self, caller: &Caller<'_>, access: &mut Access) {
+        access.is_denied |= caller.has_link_name();
+    }
+
     async fn handle(self, ctx: &AdminContext) -> Result<BulkPreview, S3Error> {
         ctx.bulk
             .preview(&read_request(ctx)?, &job_caller(ctx), Some(&self.after))
@@ -25,6 +30,10 @@ impl Handler for routes::PreviewBulkJob {
 }
 
 impl Handler for routes::GetBulkJob {
+    fn refine(&self, caller: &Caller<'_>, access: &mut Access) {
+        access.is_denied |= caller.has_link_name();
+    }
+
     async fn handle(self, ctx: &AdminContext) -> Result<BulkJobStatus, S3Error> {
         let (id, job) = find(&self.id, Some(Action::ListBatchJobs), ctx)?;
         Ok(describe(id, job, &ctx.state))
@@ -32,6 +41,10 @@ impl Handler for routes::GetBulkJob {
 }
 
 impl Handler for routes::StartBulkJob {
+    fn refine(&self, caller: &Caller<'_>, access: &mut Access) {
+        access.is_denied |= caller.has_link_name();
+    }
+
     async fn handle(self, ctx: &AdminContext) -> Result<BulkJobStatus, S3Error> {
         let (request, caller) = (read_request(ctx)?, job_caller(ctx));
         check_not_standby(ctx)?;
@@ -42,6 +55,10 @@ impl Handler for routes::StartBulkJob {
 }
 
 impl Handler for routes::CancelBulkJob {
+    fn refine(&self, caller: &Caller<'_>, access: &mut Access) {
+        access.is_denied |= caller.has_link_name();
+    }
+
     async fn handle(self, ctx: &AdminContext) -> Result<BulkJobStatus, S3Error> {
         let (id, _) = find(&self.id, Some(Action::CancelBatchJob), ctx)?;
         propose(id, BulkChange::Cancel, ctx).await
@@ -49,6 +66,10 @@ impl Handler for routes::CancelBulkJob {
 }
 
 impl Handler for routes::ResumeBulkJob {
+    fn refine(&self, caller: &Caller<'_>, access: &mut Access) {
+        access.is_denied |= caller.has_link_name();
+    }
+
     async fn handle(self, ctx: &AdminContext) -> Result<BulkJobStatus, S3Error> {
         // Not for administrators: the job would continue with their permissions.
         let (id, job) = find(&self.id, None, ctx)?;
@@ -159,6 +180,10 @@ fn find<'a>(
 }
 
 impl Handler for routes::ListBulkJobs {
+    fn refine(&self, caller: &Caller<'_>, access: &mut Access) {
+        access.is_denied |= caller.has_link_name();
+    }
+
     async fn handle(self, ctx: &AdminContext) -> Result<BulkJobList, S3Error> {
         let all = self.all;
         if all {

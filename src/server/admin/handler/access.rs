@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use admin_types::routes::{Permission, Route, action_names};
 use auth::{Action, Identity, Resource};
-use cluster_state::State;
+use cluster_state::{ServiceAccount, State};
 use types::BucketName;
 
 /// The permission that one request needs. It starts as that of its row.
@@ -121,13 +121,19 @@ impl Caller<'_> {
         self.identity.access_key().map_or("", |key| key.as_str())
     }
 
+    /// Returns whether a service account signed the request, and satisfies `condition`.
+    fn is_key(&self, condition: fn(&ServiceAccount) -> bool) -> bool {
+        let keys = &self.state.identities.service_accounts;
+        keys.get(self.access_key()).is_some_and(condition)
+    }
+
     fn is_link(&self) -> bool {
-        let key = self
-            .state
-            .identities
-            .service_accounts
-            .get(self.access_key());
-        key.is_some_and(|key| key.has_link_name())
+        self.is_key(ServiceAccount::is_link)
+    }
+
+    /// Returns whether the caller has the restrictions of a link in the S3 API.
+    pub(crate) fn has_link_name(&self) -> bool {
+        self.is_key(ServiceAccount::has_link_name)
     }
 
     fn is_primary_site(&self) -> bool {

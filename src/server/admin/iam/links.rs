@@ -30,7 +30,7 @@ impl Handler for routes::RevokeLink {
 
     async fn handle(self, ctx: &AdminContext) -> Result<(), S3Error> {
         let key = ctx.state.identities.service_accounts.get(&self.id);
-        if !key.is_some_and(is_link) {
+        if !key.is_some_and(|key| key.is_link()) {
             let message = "The share link does not exist.";
             return Err(S3Error::new(ErrorCode::XMinioAdminNoSuchAccessKey, message));
         }
@@ -42,11 +42,6 @@ impl Handler for routes::DescribeOwnLink {
     async fn handle(self, ctx: &AdminContext) -> Result<SharedResource, S3Error> {
         signing_link(ctx).ok_or_else(|| ErrorCode::AccessDenied.into())
     }
-}
-
-/// Returns whether a service account is that of a share link.
-pub(crate) fn is_link(key: &ServiceAccount) -> bool {
-    shared_resource(key).is_some()
 }
 
 /// Returns the link whose credential signed the request, if any.

@@ -20,7 +20,7 @@ use crate::handler::Handler;
 use crate::handler::access::{Access, Caller};
 use crate::iam::account::merged_policy;
 use crate::iam::users::check_credential;
-use crate::iam::{federated_keys, links, realm_of, sessions};
+use crate::iam::{federated_keys, realm_of, sessions};
 use crate::response::{AdminResponse, confidential_response, format_time, to_json};
 
 const POLICY_MAX: usize = 4096;
@@ -215,7 +215,7 @@ pub(crate) fn has_ended(key: &ServiceAccount, ctx: &AdminContext) -> bool {
 /// expired service accounts are kept, because their owner may extend them.
 async fn purge_ended(user: &str, ctx: &AdminContext) -> Result<(), S3Error> {
     let mut keys = owned_by(user, ctx);
-    keys.retain(|key| has_ended(key, ctx) && (key.federated.is_some() || links::is_link(key)));
+    keys.retain(|key| has_ended(key, ctx) && (key.federated.is_some() || key.is_link()));
     keys.truncate(PURGED_KEYS_MAX);
     for key in keys {
         let name = key.credential.access_key.clone();
@@ -544,7 +544,7 @@ pub(crate) fn accounts_of_user(user: &str, ctx: &AdminContext) -> Vec<AccessKeyI
         expiration: Some(format_time(key.expires_ms.unwrap_or(0))),
         ..key_info(key, ctx)
     };
-    keys.filter(|key| !(ctx.is_console && links::is_link(key)))
+    keys.filter(|key| !(ctx.is_console && key.is_link()))
         .filter(|key| !ctx.state.is_link_orphaned(key))
         .map(to_info)
         .collect()
