@@ -3,6 +3,9 @@
 //! A node that continued without heal, lease renewal or event delivery would still look healthy.
 //! So a task that panics or returns unexpectedly makes the process exit: its peers take over, and
 //! the service manager restarts it. Periodic tasks wait with [`support::tick`].
+//!
+//! A task that lives only as long as a request, connection, target, identity provider or namespace
+//! belongs to that object. So do those of Raft and gossip, which end when these are closed.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -20,6 +23,8 @@ pub enum Phase {
     Drain,
     /// The requests have ended. The queues and the bootstrap files are flushed next.
     Work,
+    /// Those are flushed. The audit records and the commit watermarks are flushed next.
+    Maintenance,
     /// Everything is flushed. Gossip, Raft and the drives are closed next.
     Cluster,
     /// The process exits.
@@ -29,7 +34,7 @@ pub enum Phase {
 /// Owns the long-lived tasks. Dropping it cancels all that remain.
 pub struct TaskRegistry {
     /// By [`Phase`].
-    groups: [TaskGroup; 4],
+    groups: [TaskGroup; Phase::Exit as usize + 1],
 }
 
 /// The tasks that are cancelled in one [`Phase`].
@@ -131,7 +136,13 @@ mod tests {
     #[tokio::test]
     async fn stop_cancels_only_its_phase_and_earlier_ones() {
         let (tasks, control) = registry();
-        let phases = [Phase::Drain, Phase::Work, Phase::Cluster, Phase::Exit];
+        let phases = [
+            Phase::Drain,
+            Phase::Work,
+            Phase::Maintenance,
+            Phase::Cluster,
+            Phase::Exit,
+        ];
         let mut receivers = phases.map(|phase| {
             let (held, receiver) = oneshot::channel::<()>();
             tasks.until(phase).spawn("holder", async move {
@@ -145,9 +156,11 @@ mod tests {
             receivers.map(|receiver| receiver.try_recv() == Err(TryRecvError::Empty))
         };
         tasks.stop(Phase::Work).await;
-        assert_eq!(running(), [false, false, true, true]);
+        assert_eq!(running(), [false, false, true, true, true]);
+        tasks.stop(Phase::Maintenance).await;
+        assert_eq!(running(), [false, false, false, true, true]);
         tasks.stop(Phase::Cluster).await;
-        assert_eq!(running(), [false, false, false, true]);
+        assert_eq!(running(), [false, false, false, false, true]);
         drop(tasks);
         let [.., last] = receivers;
         assert!(last.await.is_err());

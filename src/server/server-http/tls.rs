@@ -19,6 +19,7 @@ use server_host::certs::files::{CertPair, FileStamp, pairs_in_subdirs};
 use server_host::certs::trust::{client_verifier, covers_name};
 use server_host::certs::{Error, details};
 use server_host::secret::Secret;
+use server_host::tasks::TaskGroup;
 use tokio::signal::unix::Signal;
 use tokio::sync::Notify;
 use tokio::task::spawn_blocking;
@@ -242,14 +243,19 @@ impl Certificates {
         (reloaded, errors)
     }
 
-    /// Reloads certificates periodically, after an ACME renewal and on SIGHUP. Never returns.
-    pub async fn run_reload_loop(self: Arc<Self>, mut hangups: Signal) {
-        let mut ticks = interval(POLL_INTERVAL);
-        let mut count = 0u32;
+    /// Starts the tasks that order ACME certificates, if configured, and that reload certificates.
+    pub fn spawn_tasks(self: Arc<Self>, hangups: Signal, tasks: &TaskGroup) {
         let renewed = Arc::new(Notify::new());
         if let Some(acme) = self.source.acme() {
-            tokio::spawn(Arc::clone(acme).run(Arc::clone(&renewed)));
+            tasks.spawn("ACME", Arc::clone(acme).run(Arc::clone(&renewed)));
         }
+        tasks.spawn("certificates", self.run_reload_loop(hangups, renewed));
+    }
+
+    /// Reloads certificates periodically, after an ACME renewal and on SIGHUP. Never returns.
+    async fn run_reload_loop(self: Arc<Self>, mut hangups: Signal, renewed: Arc<Notify>) {
+        let mut ticks = interval(POLL_INTERVAL);
+        let mut count = 0u32;
         loop {
             tokio::select! {
                 _ = ticks.tick() => {}

@@ -208,10 +208,11 @@ impl StartupContext<'_> {
             node: notifier.address().to_owned(),
             domains: Domains::new(config.domains.iter().map(String::as_str)),
         };
+        let (log, tasks) = (self.log_buffer, self.tasks.until(Phase::Exit));
         let sinks = Arc::new(RequestSinks {
             trace: Broadcaster::new(),
             auth_failures: Arc::clone(self.auth_failures),
-            audit: Audit::new(node_info.clone(), &config.webhooks, queue, self.log_buffer)?,
+            audit: Audit::new(node_info.clone(), &config.webhooks, queue, log, tasks)?,
         });
         Ok(Arc::new(EventSources {
             node_info,

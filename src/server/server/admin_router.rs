@@ -13,7 +13,6 @@ use server_config::Config;
 use server_http::cors::BucketRulesLookup;
 use server_http::listen::{Caller, Service, to_client_connection};
 use sts::StsHandler;
-use tokio::task::JoinSet;
 
 /// Returns the lookup of bucket CORS rules.
 ///
@@ -45,18 +44,11 @@ pub(crate) struct AdminRouter<S> {
     admin: AdminHandler,
     sts: StsHandler,
     inner: S,
-    _tasks: JoinSet<()>,
 }
 
 impl<S> AdminRouter<S> {
-    /// Wraps `inner`. `tasks` are aborted when the router is dropped.
-    pub(crate) fn new(admin: AdminHandler, sts: StsHandler, inner: S, tasks: JoinSet<()>) -> Self {
-        Self {
-            admin,
-            sts,
-            inner,
-            _tasks: tasks,
-        }
+    pub(crate) fn new(admin: AdminHandler, sts: StsHandler, inner: S) -> Self {
+        Self { admin, sts, inner }
     }
 }
 

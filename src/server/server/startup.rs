@@ -12,7 +12,6 @@ mod wiring;
 use std::sync::Arc;
 
 use admin::update::{AdoptionTrigger, Process, adopt_cluster_release};
-use maintenance::Maintenance;
 use node_join::ClusterError;
 use server_config::Config;
 use server_host::shutdown::{ServiceControl, StopSignals, hangups};
@@ -20,7 +19,6 @@ use server_host::tasks::{Phase, TaskRegistry};
 use server_host::{interfaces, keep_blocking_thread_alive, raise_file_limit};
 use server_import::{ImportGate, create_data_dirs, use_data_dirs};
 use server_node::keyring::disable_core_dumps;
-use server_node::maintenance_context::ClusterConditions;
 use server_node::reloadable::effective_config;
 use server_node::startup::StartupContext;
 use server_telemetry::log_buffer::LogBuffer;
@@ -146,11 +144,7 @@ async fn run(
     let current = effective_config(&config, &started.cluster_state.view().settings.current);
     started.sources.configure(&started.store, &current);
     let (schedules_tx, schedules) = watch::channel(current.maintenance);
-    let maintenance = Maintenance::start_with_environment(
-        Arc::clone(&started.store),
-        schedules.clone().into(),
-        ClusterConditions::new(&started, &ports.metrics.demand),
-    );
+    let maintenance = tasks::start_maintenance(&context, &started, schedules.clone().into());
     let (usage_tx, usage) = watch::channel(Default::default());
     let (drain, draining) = watch::channel(false);
     let node = build_node(&context, &started, &maintenance, keyring, usage, draining);
@@ -184,7 +178,7 @@ async fn run(
     announce(&config, &node, root, interfaces, console, website.addresses)?;
     announce_readiness(importer, work);
     if let Some(certificates) = ports.certificates {
-        until_exit.spawn("certificates", certificates.run_reload_loop(hangups));
+        certificates.spawn_tasks(hangups, until_exit);
     }
 
     let leave = async {
@@ -201,6 +195,6 @@ async fn run(
         }
         () = stop.watch(drain, leave, ports.stop_tx) => {}
     }
-    shutdown::close(&started, &node, maintenance, &registry).await;
+    shutdown::close(&started, &node, &registry).await;
     Ok(())
 }

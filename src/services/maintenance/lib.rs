@@ -72,6 +72,6 @@ pub use runner::checkpoint::LocalCheckpoint;
 pub use runner::{Extent, Job, JobError, JobRunner, ListedJob, Progress, Step};
 pub use stats::{MaintenanceStats, RebuildProgress};
 pub use store_sync::{StoreSync, apply_layout, catch_up};
-pub use tasks::Maintenance;
+pub use tasks::{Maintenance, NamedTask};
 pub use walk::versions::{KeyVersion, VersionCursor};
 pub use walk::{Page, Walk};

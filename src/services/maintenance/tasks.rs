@@ -17,59 +17,71 @@ use crate::{expiry, heal_scan, rebuild};
 
 /// A handle to the background maintenance tasks of a store.
 ///
-/// The tasks end on [`Self::stop`] or drop. They can be cancelled at any point, because their
-/// commits run to completion independently.
+/// The tasks never return. They can be cancelled at any point, because their commits run to
+/// completion independently.
 pub struct Maintenance {
     runner: Arc<JobRunner>,
     stats: Arc<MaintenanceStats>,
     rebuilt_rx: watch::Receiver<()>,
+    /// Empty if the caller of [`Self::new`] runs the tasks.
     tasks: JoinSet<()>,
 }
 
+/// A task of [`Maintenance`], and its name in logs.
+pub type NamedTask = (&'static str, BoxFuture<'static, ()>);
+
 impl Maintenance {
-    /// Starts hint healing, an immediate heal scan, rebuilds, the periodic scrub and upload expiry.
-    ///
-    /// Must be called within a Tokio runtime, once the store has its leases.
+    /// Returns the handle, and the tasks that the caller must spawn once the store has its leases:
+    /// hint healing, an immediate heal scan, upload expiry, the periodic scrub and rebuilds.
+    pub fn new(
+        store: Arc<Store>,
+        config_rx: MaintenanceConfigWatch,
+        environment: Arc<dyn ClusterEnvironment>,
+    ) -> (Self, Vec<NamedTask>) {
+        let (rebuilt_tx, rebuilt_rx) = watch::channel(());
+        let this = Self {
+            runner: JobRunner::new(config_rx, environment),
+            stats: Arc::default(),
+            rebuilt_rx,
+            tasks: JoinSet::new(),
+        };
+        let runner = || Arc::clone(&this.runner);
+        let stats = || Arc::clone(&this.stats);
+        let store = || Arc::clone(&store);
+        let scrubber = Scrubber::new(runner(), store(), stats());
+        let rebuilds = rebuild::run(runner(), store(), stats(), rebuilt_tx);
+        let tasks: Vec<NamedTask> = vec![
+            (
+                "heal queue",
+                Box::pin(heal_hints(runner(), store(), stats())),
+            ),
+            (
+                "heal scan",
+                Box::pin(heal_scan::run(runner(), store(), stats())),
+            ),
+            ("upload expiry", Box::pin(expiry::run(runner(), store()))),
+            ("scrub", Box::pin(Arc::clone(&scrubber).run())),
+            ("rebuild", Box::pin(rebuilds)),
+            ("scrub count", Box::pin(scrubber.count_scrubs())),
+        ];
+        (this, tasks)
+    }
+
+    /// Spawns the tasks for a test or simulation. They end on [`Self::stop`] or drop.
     pub fn start(store: Arc<Store>, config_rx: impl Into<MaintenanceConfigWatch>) -> Self {
         Self::start_with_environment(store, config_rx.into(), Arc::new(DefaultEnvironment))
     }
 
-    /// Like [`Self::start`], but takes the time and client activity from `environment`.
-    pub fn start_with_environment(
+    fn start_with_environment(
         store: Arc<Store>,
         config_rx: MaintenanceConfigWatch,
         environment: Arc<dyn ClusterEnvironment>,
     ) -> Self {
-        let stats = Arc::new(MaintenanceStats::default());
-        let (rebuilt_tx, rebuilt_rx) = watch::channel(());
-        let mut tasks = JoinSet::new();
-        let runner = JobRunner::new(config_rx, environment);
-        tasks.spawn(heal_hints(
-            Arc::clone(&runner),
-            Arc::clone(&store),
-            Arc::clone(&stats),
-        ));
-        tasks.spawn(heal_scan::run(
-            Arc::clone(&runner),
-            Arc::clone(&store),
-            Arc::clone(&stats),
-        ));
-        tasks.spawn(expiry::run(Arc::clone(&runner), Arc::clone(&store)));
-        let scrubber = Scrubber::new(Arc::clone(&runner), Arc::clone(&store), Arc::clone(&stats));
-        tasks.spawn(Arc::clone(&scrubber).run());
-        tasks.spawn(rebuild::run(
-            Arc::clone(&runner),
-            store,
-            Arc::clone(&stats),
-            rebuilt_tx,
-        ));
-        tasks.spawn(scrubber.count_scrubs());
-        Self {
-            runner,
-            stats,
-            rebuilt_rx,
-            tasks,
+        let (mut this, tasks) = Self::new(store, config_rx, environment);
+        for (_, task) in tasks {
+            this.tasks.spawn(task);
         }
+        this
     }
 
     /// Returns the runner, with which the node's other jobs share the budget.
@@ -88,7 +100,7 @@ impl Maintenance {
         self.rebuilt_rx.clone()
     }
 
-    /// Cancels the tasks and waits for them to exit.
+    /// Cancels the tasks of [`Self::start`], and waits for them to exit.
     pub fn stop(mut self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
             self.tasks.shutdown().await;

@@ -12,6 +12,7 @@ use s3_types::iso8601;
 use serde_json::{Value, json};
 use server_config::Webhooks;
 use server_host::clock_ms;
+use server_host::tasks::TaskGroup;
 use store::QueueAction;
 use types::Timestamp;
 
@@ -67,7 +68,8 @@ pub struct Audit {
 }
 
 impl Audit {
-    /// Opens the configured targets. Audit records are queued in `storage`.
+    /// Opens the configured targets. Audit records are queued in `storage`, and a task in `tasks`
+    /// forwards the log lines.
     ///
     /// # Errors
     ///
@@ -77,6 +79,7 @@ impl Audit {
         webhooks: &Webhooks,
         storage: DiskQueue,
         log_buffer: &LogBuffer,
+        tasks: &TaskGroup,
     ) -> io::Result<Self> {
         let file = webhooks.audit_file.as_deref();
         let file = file
@@ -89,11 +92,12 @@ impl Audit {
             requests: Outboxes::new(storage, 0),
         };
         audit.reconfigure(webhooks)?;
-        tokio::spawn(forward_logs(
+        let forwarder = forward_logs(
             log_buffer.subscribe(0).1,
             audit.node_info.clone(),
             Arc::clone(&audit.log),
-        ));
+        );
+        tasks.spawn("log webhooks", forwarder);
         Ok(audit)
     }
 

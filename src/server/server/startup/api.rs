@@ -1,5 +1,6 @@
 //! Builds the HTTP service from the settings, and again whenever they change.
 
+use std::future::pending;
 use std::sync::Arc;
 
 use admin::{AdminHandler, ClusterAdmin};
@@ -21,7 +22,6 @@ use server_telemetry::stream_request::StreamRequest;
 use sts::{IdentityPlugin, IdentityProviders, LdapProvider, OidcProvider, StsHandler};
 use tokio::runtime::Handle;
 use tokio::sync::watch;
-use tokio::task::JoinSet;
 
 use crate::admin_router::{AdminRouter, bucket_cors_rules};
 
@@ -35,6 +35,8 @@ pub(super) struct ApiBuilder {
     metrics: Arc<Metrics>,
     /// The number of concurrent S3 requests, unless a setting limits them.
     default_slots: usize,
+    /// The LDAP client of the current settings.
+    ldap: watch::Sender<Option<Arc<LdapProvider>>>,
 }
 
 impl ApiBuilder {
@@ -51,6 +53,7 @@ impl ApiBuilder {
             bulk: Arc::clone(bulk),
             metrics: Arc::clone(metrics),
             default_slots: default_request_slots(memory_max(), workers),
+            ldap: watch::Sender::new(None),
         }
     }
 
@@ -62,20 +65,25 @@ impl ApiBuilder {
         tasks: &TaskGroup,
     ) -> RequestLogger<Arc<Reloadable<ApiStack>>> {
         let node = Arc::clone(&self.node);
+        let ldap = self.ldap.subscribe();
         let reloadable = Reloadable::new(config.clone(), &node.cluster_state, move |config| {
             schedules.send_replace(config.maintenance);
             apply_settings(&self.node, config);
             self.build(config)
         });
         tasks.spawn("settings", Arc::clone(&reloadable).watch_settings());
+        tasks.spawn(
+            "LDAP sync",
+            sync_ldap(ldap, Arc::clone(&node.cluster_state)),
+        );
         let sinks = Arc::clone(&node.sources.sinks);
         RequestLogger::new(config.trust.proxies.clone(), reloadable, sinks)
     }
 
     fn build(&self, config: &Config) -> ApiStack {
         let node = &self.node;
-        let mut tasks = JoinSet::new();
-        let ldap = start_ldap(&config.identity, &node.cluster_state, &mut tasks);
+        let ldap = ldap_provider(&config.identity);
+        self.ldap.send_replace(ldap.clone());
         let admin = AdminHandler::new(&self.backend, &self.bulk, ldap.clone());
         let sts = StsHandler::new(
             Arc::clone(&node.iam),
@@ -100,7 +108,7 @@ impl ApiBuilder {
             origins: config.cors_origins.clone(),
             bucket_rules: bucket_cors_rules(config, &node.cluster_state),
             preflights: self.metrics.preflights.clone(),
-            inner: AdminRouter::new(admin, sts, router, tasks),
+            inner: AdminRouter::new(admin, sts, router),
         }
     }
 }
@@ -117,17 +125,31 @@ fn apply_settings(node: &LocalNode, config: &Config) {
     node.sources.configure(&node.store, config);
 }
 
-/// Creates the LDAP client, if configured, and spawns its user refresh on `tasks`.
-fn start_ldap(
-    providers: &IdentityConfig,
-    cluster_state: &Arc<ClusterState>,
-    tasks: &mut JoinSet<()>,
-) -> Option<Arc<LdapProvider>> {
+/// Creates the LDAP client, if one is configured.
+fn ldap_provider(providers: &IdentityConfig) -> Option<Arc<LdapProvider>> {
     let ldap = providers.ldap.clone()?;
     let tls = client_config(&providers.ca_paths);
-    let ldap = Arc::new(LdapProvider::new(ldap, tls));
-    tasks.spawn(Arc::clone(&ldap).run_sync(Arc::clone(cluster_state)));
-    Some(ldap)
+    Some(Arc::new(LdapProvider::new(ldap, tls)))
+}
+
+/// Syncs the LDAP users through the newest client, while there is one. Never returns.
+async fn sync_ldap(
+    mut clients: watch::Receiver<Option<Arc<LdapProvider>>>,
+    cluster_state: Arc<ClusterState>,
+) {
+    loop {
+        let client = clients.borrow_and_update().clone();
+        let sync = async {
+            match client {
+                Some(client) => client.run_sync(Arc::clone(&cluster_state)).await,
+                None => pending().await,
+            }
+        };
+        tokio::select! {
+            () = sync => return,
+            Ok(()) = clients.changed() => {}
+        }
+    }
 }
 
 /// Collects the configured external identity providers.

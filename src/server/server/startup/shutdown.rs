@@ -3,7 +3,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use maintenance::Maintenance;
 use node_drives::topology::flush_bootstrap_files;
 use server_host::tasks::{Phase, TaskRegistry};
 use server_node::local_node::LocalNode;
@@ -30,18 +29,13 @@ pub(super) async fn leave_cluster(started: &StartedNode, node: &LocalNode, tasks
 }
 
 /// Stops the tasks, flushes what they have left, and closes Raft and the drives.
-pub(super) async fn close(
-    started: &StartedNode,
-    node: &LocalNode,
-    maintenance: Maintenance,
-    tasks: &TaskRegistry,
-) {
+pub(super) async fn close(started: &StartedNode, node: &LocalNode, tasks: &TaskRegistry) {
     let (topology, sources) = (&node.topology, &node.sources);
     tasks.stop(Phase::Work).await;
     node.store.queue().flush().await;
     let used = node.keyring.watch_used_keys().borrow().clone();
     flush_bootstrap_files(topology, &node.cluster_state, used).await;
-    maintenance.stop().await;
+    tasks.stop(Phase::Maintenance).await;
     tokio::join!(sources.sinks.audit.flush(), sources.notifier.flush());
     node.store.flush_watermarks();
 

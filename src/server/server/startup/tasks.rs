@@ -22,6 +22,7 @@ use server_node::initial_buckets::watch_bucket_directories;
 use server_node::join_audit::JoinAudit;
 use server_node::keyring::spawn_key_tasks;
 use server_node::local_node::LocalNode;
+use server_node::maintenance_context::ClusterConditions;
 use server_node::parity_guard::record_parity;
 use server_node::startup::{StartedNode, StartupContext};
 use server_node::stored_parity::track_stored_parity;
@@ -32,6 +33,20 @@ use server_node::{
 use tokio::sync::watch;
 
 use super::ports::InMemoryConnector;
+
+/// Starts the tasks that heal, scrub and rebuild, and that expire uploads.
+pub(super) fn start_maintenance(
+    context: &StartupContext<'_>,
+    started: &StartedNode,
+    schedules: MaintenanceConfigWatch,
+) -> Maintenance {
+    let conditions = ClusterConditions::new(started, &context.metrics.demand);
+    let (maintenance, tasks) = Maintenance::new(Arc::clone(&started.store), schedules, conditions);
+    for (name, task) in tasks {
+        context.tasks.until(Phase::Maintenance).spawn(name, task);
+    }
+    maintenance
+}
 
 /// Starts the tasks that look after the local drives and the files on them.
 pub(super) fn spawn_drive_tasks(tasks: &TaskRegistry, node: &LocalNode, maintenance: &Maintenance) {
