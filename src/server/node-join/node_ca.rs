@@ -9,11 +9,10 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use cluster_state::{
     CaPhase, CaVersion, ClusterState, Credential, KeyMaterial, NodeCa, SecretVersion, StateCipher,
 };
-use drive::{CopyError, CopyResult, Drive, LocalCopies, MetaWrite};
+use drive::{CopyError, CopyRecord, CopyResult, Drive, LocalCopies};
 use futures_util::future::join_all;
 use node_drives::drive_handle::{DriveHandle, is_online};
 use node_drives::topology::{AdoptionStep, Topology};
@@ -73,11 +72,8 @@ fn decrypt(cipher: &StateCipher, record: &[u8]) -> Result<NodeCa, CopyError> {
 
 /// Reads a drive's copy. It has none while the CA is the initial one.
 async fn read_copy(handle: &DriveHandle, cipher: &StateCipher) -> (PathBuf, CopyResult<NodeCa>) {
-    let copy = match timeout(DRIVE_TIMEOUT, handle.meta_scan(RECORD_NAME.into())).await {
-        Ok(Ok(records)) => records
-            .first()
-            .map(|(_, record)| decrypt(cipher, record))
-            .transpose(),
+    let copy = match timeout(DRIVE_TIMEOUT, CopyRecord(RECORD_NAME).read(handle)).await {
+        Ok(Ok(record)) => record.map(|record| decrypt(cipher, &record)).transpose(),
         Ok(Err(error)) => Err(io::Error::other(error).into()),
         Err(error) => Err(io::Error::other(error).into()),
     };
@@ -269,10 +265,7 @@ impl CaManager {
             if copies.get(&drive) != Some(&ca)
                 && let Some(record) = self.encrypt(&ca)
             {
-                let write = handle.meta_write(vec![MetaWrite {
-                    key: Bytes::from_static(RECORD_NAME),
-                    value: Some(record.into()),
-                }]);
+                let write = CopyRecord(RECORD_NAME).write(&**handle, record.into());
                 let path = handle.endpoint();
                 writes.push(async move { (drive, path, timeout(DRIVE_TIMEOUT, write).await) });
             }

@@ -74,7 +74,7 @@ pub use files::{
 };
 pub use format_level::{FormatLevel, TooNew, TooOld};
 pub use heal_watermarks::HealWatermarks;
-pub use local_copies::{CopyError, CopyFile, CopyResult, CopyWrites, LocalCopies};
+pub use local_copies::{CopyError, CopyFile, CopyRecord, CopyResult, CopyWrites, LocalCopies};
 #[cfg(any(test, feature = "memory"))]
 pub use memory::{Fault, MemoryDrive};
 pub use namespace::{Qualify, Unqualify};

@@ -11,11 +11,12 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use support::{sync_parent, write_atomic};
 
-use crate::BootstrapFile;
+use crate::{BootstrapFile, Drive, DriveFuture, MetaWrite};
 
 /// Why a copy cannot be used, although it may exist.
 #[derive(Debug, thiserror::Error)]
@@ -114,6 +115,28 @@ impl CopyFile<'_> {
     }
 }
 
+/// The key of one copy in the metadata KV of an open drive. No other key may start with it.
+///
+/// The caller decides how long to wait for each drive.
+#[derive(Debug, Clone, Copy)]
+pub struct CopyRecord<'a>(pub &'a [u8]);
+
+impl CopyRecord<'_> {
+    /// Reads the copy, which is `None` if it is known to be missing.
+    pub fn read(self, drive: &dyn Drive) -> DriveFuture<Option<Bytes>> {
+        let scan = drive.meta_scan(Bytes::copy_from_slice(self.0));
+        Box::pin(async move { Ok(scan.await?.into_iter().next().map(|(_, value)| value)) })
+    }
+
+    /// Replaces the copy.
+    pub fn write(self, drive: &dyn Drive, bytes: Bytes) -> DriveFuture<()> {
+        drive.meta_write(vec![MetaWrite {
+            key: Bytes::copy_from_slice(self.0),
+            value: Some(bytes),
+        }])
+    }
+}
+
 /// The copies of one value. Collect it from the path of each drive and the result of reading it.
 #[derive(Debug)]
 pub struct LocalCopies<T> {
@@ -182,6 +205,7 @@ mod tests {
     use std::os::unix::fs::{PermissionsExt, symlink};
 
     use super::*;
+    use crate::{Fault, MemoryDrive};
 
     /// The only file that needs no formatted drive.
     fn copy_on(drive: &Path) -> CopyFile<'_> {
@@ -254,6 +278,18 @@ mod tests {
         assert!(!write_without(1, b"ok 3").has_majority());
         assert_eq!(read(&all).intact, [1, 2, 3]);
         assert!(CopyWrites(vec![Some(true), None]).is_complete());
+    }
+
+    #[tokio::test]
+    async fn record_of_an_offline_drive_is_not_missing() {
+        let (record, drive) = (CopyRecord(b"value"), MemoryDrive::at(0));
+        assert_eq!(record.read(&drive).await.unwrap(), None);
+        for bytes in [Bytes::from("1"), Bytes::from("2")] {
+            record.write(&drive, bytes.clone()).await.unwrap();
+            assert_eq!(record.read(&drive).await.unwrap(), Some(bytes));
+        }
+        drive.inject_fault(Fault::Offline);
+        assert!(record.read(&drive).await.is_err());
     }
 
     #[test]

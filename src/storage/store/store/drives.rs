@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use drive::{
-    Drive, DriveRecord, InlineFrames, MetaWrite, RecordKey, RecordsRequest, Status, VersionSelector,
+    CopyRecord, Drive, DriveRecord, InlineFrames, RecordKey, RecordsRequest, Status,
+    VersionSelector,
 };
 use futures_util::future::{BoxFuture, join_all};
 
@@ -115,14 +116,11 @@ impl Store {
     /// stored it. The others keep an older value.
     pub fn save_checkpoint<'a>(&'a self, name: &'a str, value: Vec<u8>) -> BoxFuture<'a, bool> {
         Box::pin(async move {
-            let write = MetaWrite {
-                key: Bytes::copy_from_slice(name.as_bytes()),
-                value: Some(value.into()),
-            };
+            let (record, value) = (CopyRecord(name.as_bytes()), Bytes::from(value));
             // The remaining space of a full drive is reserved for essential data.
             let drives = self.shared.drives.all();
             let drives = drives.iter().filter(|drive| drive.status() != Status::Full);
-            let replies = drives.map(|drive| drive.meta_write(vec![write.clone()]));
+            let replies = drives.map(|drive| record.write(&**drive, value.clone()));
             let results = join_all(replies).await;
             for error in results.iter().filter_map(|result| result.as_ref().err()) {
                 tracing::debug!(name, %error, "failed to save checkpoint on drive");
@@ -136,11 +134,8 @@ impl Store {
         Box::pin(async move {
             let mut values = Vec::new();
             for drive in self.shared.drives.all() {
-                let found = drive
-                    .meta_scan(Bytes::copy_from_slice(name.as_bytes()))
-                    .await;
-                let first = found.ok().and_then(|found| found.into_iter().next());
-                values.extend(first.map(|(_, value)| value));
+                let found = CopyRecord(name.as_bytes()).read(&*drive).await;
+                values.extend(found.ok().flatten());
             }
             values
         })

@@ -6,7 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
-use drive::{Drive, MetaWrite, Status};
+use drive::{CopyRecord, Drive, MetaWrite, Status};
 use futures_util::StreamExt;
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
@@ -20,8 +20,7 @@ use crate::set::namespace::Namespace;
 use crate::transfer::purge::Purge;
 use crate::transfer::{Route, Transfer, TransferKind};
 
-/// The key of the layout's copy in the metadata KV.
-const LAYOUT_KEY: Bytes = Bytes::from_static(b"store/layout");
+const LAYOUT: CopyRecord<'_> = CopyRecord(b"store/layout");
 /// The key of the retired namespaces that a drive has deleted. The value has one byte for each.
 const PURGED_KEY: Bytes = Bytes::from_static(b"store/purged");
 /// How long a further drive may take to store or return the layout, once one has done so.
@@ -78,15 +77,9 @@ impl Mover {
     /// Stores an encoded layout on this node's drives. Returns whether any of them has it.
     pub fn save_layout(&self, encoded: Vec<u8>) -> BoxFuture<'_, bool> {
         Box::pin(async move {
-            let write = MetaWrite {
-                key: LAYOUT_KEY,
-                value: Some(encoded.into()),
-            };
-            let writes = self
-                .drives
-                .all()
-                .into_iter()
-                .map(|member| member.meta_write(vec![write.clone()]));
+            let encoded = Bytes::from(encoded);
+            let drives = self.drives.all().into_iter();
+            let writes = drives.map(|member| LAYOUT.write(&*member, encoded.clone()));
             !collect_successes(writes.collect(), SAVE_TIMEOUT)
                 .await
                 .is_empty()
@@ -96,19 +89,10 @@ impl Mover {
     /// Returns the encoded layouts on this node's drives, or `None` if no drive responds.
     pub fn load_layouts(&self) -> BoxFuture<'_, Option<Vec<Bytes>>> {
         Box::pin(async move {
-            let reads = self
-                .drives
-                .all()
-                .into_iter()
-                .map(|member| member.meta_scan(LAYOUT_KEY));
+            let drives = self.drives.all().into_iter();
+            let reads = drives.map(|member| LAYOUT.read(&*member));
             let found = collect_successes(reads.collect(), LOAD_TIMEOUT).await;
-            (!found.is_empty()).then(|| {
-                found
-                    .into_iter()
-                    .flatten()
-                    .map(|(_, value)| value)
-                    .collect()
-            })
+            (!found.is_empty()).then(|| found.into_iter().flatten().collect())
         })
     }
 
