@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use cluster_state::{Command, ProposeError, SetupAction, SetupProgress};
 use futures_util::future::BoxFuture;
-use http_client::CertVerifier;
-use s3_client::{Endpoint, InMemoryConnector, S3Client, TransportOptions};
+use http::uri::Scheme;
+use s3_client::{InMemoryConnector, S3Client};
 use server_config::{Config, StartupEnv};
 use server_node::local_node::LocalNode;
 use setup::{Change, Setup};
@@ -232,21 +232,7 @@ impl Watcher {
     }
 
     fn root_client(&self) -> Result<S3Client, s3_client::Error> {
-        let root = self.node.cluster_state.view().root.clone();
-        let root = root.ok_or_else(|| s3_client::Error::Config("it is not set".to_owned()))?;
-        let endpoint = Endpoint {
-            name: "localhost".to_owned(),
-            url: "http://localhost".to_owned(),
-            access_key: root.access_key,
-            secret_key: root.secret_key,
-            ..Endpoint::default()
-        };
-        let transport = TransportOptions {
-            in_memory: Some(Arc::clone(&self.connector)),
-            idle_timeout: Some(REQUEST_TIMEOUT),
-            ..TransportOptions::default()
-        };
-        let unused_tls = http_client::tls_config(CertVerifier::accept_any());
-        S3Client::new(&endpoint, unused_tls, transport)
+        self.node
+            .root_client("localhost", &Scheme::HTTP, &self.connector, REQUEST_TIMEOUT)
     }
 }

@@ -11,12 +11,12 @@ use auth::SecretKey;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use cluster_state::{ImportRecord, MINIO_DEFAULT_CREDENTIAL};
-use http_client::CertVerifier;
+use http::uri::Scheme;
 use migrate::{OwnData, Phase, Reporter, STATE_BUCKET};
 use minio_drives::{Deployment, Secrets};
 use minio_source::{Obstacle, Source, Survey};
 use parking_lot::Mutex;
-use s3_client::{Endpoint, S3Client, TransportOptions};
+use s3_client::S3Client;
 use server_host::clock_ms;
 use tokio::time::{Instant, sleep};
 use types::{NodeId, format_size};
@@ -188,23 +188,9 @@ impl Importer {
     }
 
     pub(crate) fn target_client(&self) -> Result<S3Client, String> {
-        let root = self.node.cluster_state.view().root.clone();
-        let root = root.ok_or("the root credential is not set")?;
-        let endpoint = Endpoint {
-            name: "sarsen".to_owned(),
-            // There is no TLS in memory, but with this scheme the client does not sign the bodies.
-            url: "https://localhost".to_owned(),
-            access_key: root.access_key,
-            secret_key: root.secret_key,
-            ..Endpoint::default()
-        };
-        let transport = TransportOptions {
-            in_memory: Some(Arc::clone(&self.connector)),
-            idle_timeout: Some(REQUEST_TIMEOUT),
-            ..TransportOptions::default()
-        };
-        let unused_tls = http_client::tls_config(CertVerifier::accept_any());
-        S3Client::new(&endpoint, unused_tls, transport).map_err(text)
+        self.node
+            .root_client("sarsen", &Scheme::HTTPS, &self.connector, REQUEST_TIMEOUT)
+            .map_err(text)
     }
 }
 

@@ -43,6 +43,7 @@ pub mod registry_admin;
 pub mod reloadable;
 pub mod replicator;
 pub mod reprotection;
+mod root_client;
 pub mod root_credential;
 pub mod s3_service;
 mod settings_check;
