@@ -1,29 +1,31 @@
 //! Expiry of abandoned multipart uploads.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use admin_types::jobs::JobKind;
 use serde::{Deserialize, Serialize};
-use store::{AbortedPage, PartitionId, Store};
+use store::{PartitionId, Store};
 use support::tick;
 use tokio::time::Instant;
 use types::Timestamp;
 
 use crate::runner::checkpoint::LocalCheckpoint;
 use crate::runner::{Extent, Job, JobError, JobRunner, Progress, Step};
+use crate::walk::{Page, Walk};
 
 /// The delay after a set could not be read, unless the interval between passes is shorter.
 const RETRY_DELAY: Duration = Duration::from_secs(60);
 
 /// Periodically aborts the uploads that have been idle for too long, in the sets assigned to this node.
 pub(crate) async fn run(runner: Arc<JobRunner>, store: Arc<Store>) {
-    let checkpoint = LocalCheckpoint::<Option<SetPass>>::load(&store, "jobs/upload-expiry").await;
+    let checkpoint = LocalCheckpoint::<Option<SavedPass>>::load(&store, "jobs/upload-expiry").await;
     let job = ExpiryJob {
         runner: &runner,
         store: &store,
-        pass: checkpoint.get().clone(),
+        pass: checkpoint.get().clone().map(SetPass::resume),
         checkpoint,
         finished: BTreeMap::new(),
         unreadable: BTreeSet::new(),
@@ -31,19 +33,46 @@ pub(crate) async fn run(runner: Arc<JobRunner>, store: Arc<Store>) {
     runner.run(JobKind::UploadExpiry, "", job).await;
 }
 
-/// A pass over the uploads of one set.
+/// The checkpoint of a [`SetPass`].
 #[derive(Clone, Default, PartialEq, Serialize, Deserialize)]
-struct SetPass {
+struct SavedPass {
     set: PartitionId,
     position: Vec<u8>,
     scanned: u64,
     aborted: u64,
 }
 
+/// A pass over the uploads of one set.
+struct SetPass {
+    set: PartitionId,
+    /// The store aborts the expired uploads while it reads a page, so none is ever pending.
+    walk: Walk<Vec<u8>, Infallible>,
+    aborted: u64,
+}
+
+impl SetPass {
+    fn resume(saved: SavedPass) -> Self {
+        Self {
+            set: saved.set,
+            walk: Walk::resume(saved.position, saved.scanned),
+            aborted: saved.aborted,
+        }
+    }
+
+    fn save(&self) -> Option<SavedPass> {
+        Some(SavedPass {
+            set: self.set,
+            position: self.walk.position()?.clone(),
+            scanned: self.walk.visited(),
+            aborted: self.aborted,
+        })
+    }
+}
+
 struct ExpiryJob<'a> {
     runner: &'a JobRunner,
     store: &'a Store,
-    checkpoint: LocalCheckpoint<Option<SetPass>>,
+    checkpoint: LocalCheckpoint<Option<SavedPass>>,
     pass: Option<SetPass>,
     /// When the last pass over each set ended.
     finished: BTreeMap<PartitionId, Instant>,
@@ -70,11 +99,12 @@ impl Job for ExpiryJob<'_> {
                     .min_by_key(|set| self.finished.get(set));
                 self.pass = oldest.map(|set| SetPass {
                     set,
-                    ..SetPass::default()
+                    walk: Walk::new(Vec::new()),
+                    aborted: 0,
                 });
             }
             if let Some(pass) = &self.pass {
-                progress.set(pass.scanned, Extent::Unknown);
+                progress.set(pass.walk.visited(), Extent::Unknown);
                 if self.runner.environment.majority_time().is_some() {
                     return Ok(());
                 }
@@ -90,28 +120,29 @@ impl Job for ExpiryJob<'_> {
             return Ok(Step::Continue);
         };
         let cutoff = expiry_cutoff(now, self.runner.config.current().upload_max_age);
-        let page = self
-            .store
-            .multipart()
-            .expire_page(pass.set, &pass.position, cutoff, now)
-            .await;
-        if page.is_ok() {
-            self.unreadable.remove(&pass.set);
+        let (store, set, aborted) = (self.store, pass.set, &mut pass.aborted);
+        let expire = |position: Vec<u8>| async move {
+            let page = store.multipart().expire_page(set, &position, cutoff, now);
+            page.await.map(|page| {
+                report_errors(&page.errors, progress);
+                *aborted += page.aborted;
+                Page {
+                    items: Vec::new(),
+                    visited: page.scanned,
+                    next: page.next,
+                }
+            })
+        };
+        if let Err(error) = pass.walk.read_page(expire).await {
+            // An unavailable set must not delay the others.
+            self.unreadable.insert(set);
+            report_errors(&[error], progress);
         } else {
-            self.unreadable.insert(pass.set);
-        }
-        // An unavailable set must not delay the others.
-        let page = page.unwrap_or_else(AbortedPage::from);
-        if let Some(error) = page.errors.last() {
-            tracing::warn!(%error, "failed to abort expired multipart uploads");
-            progress.record_errors(page.errors.len() as u64, error);
-        }
-        progress.advance(page.scanned);
-        pass.scanned += page.scanned;
-        pass.aborted += page.aborted;
-        if let Some(position) = page.next {
-            pass.position = position;
-            return Ok(Step::Continue);
+            self.unreadable.remove(&set);
+            pass.walk.advance(progress);
+            if !pass.walk.is_finished() {
+                return Ok(Step::Continue);
+            }
         }
         if pass.aborted > 0 {
             tracing::info!(uploads = pass.aborted, "aborted expired multipart uploads");
@@ -122,7 +153,15 @@ impl Job for ExpiryJob<'_> {
     }
 
     async fn checkpoint(&mut self, _: &Progress) -> Result<(), JobError> {
-        self.checkpoint.save(self.store, self.pass.clone()).await
+        let saved = self.pass.as_ref().and_then(SetPass::save);
+        self.checkpoint.save(self.store, saved).await
+    }
+}
+
+fn report_errors(errors: &[store::Error], progress: &Progress) {
+    if let Some(error) = errors.last() {
+        tracing::warn!(%error, "failed to abort expired multipart uploads");
+        progress.record_errors(errors.len() as u64, error);
     }
 }
 
@@ -139,9 +178,9 @@ mod tests {
     #[test]
     fn checkpoint_stores_its_partition_as_one_number() {
         let stored = r#"{"set":65538,"position":[1],"scanned":2,"aborted":3}"#;
-        let pass: SetPass = serde_json::from_str(stored).unwrap();
+        let pass = SetPass::resume(serde_json::from_str(stored).unwrap());
         assert_eq!((pass.set.namespace, pass.set.index), (1, 2));
-        assert_eq!(serde_json::to_string(&pass).unwrap(), stored);
+        assert_eq!(serde_json::to_string(&pass.save()).unwrap(), stored);
     }
 
     #[test]

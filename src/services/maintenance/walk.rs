@@ -118,10 +118,15 @@ impl<P: Clone, I> Walk<P, I> {
         let finished = page.uncounted.saturating_sub(self.pending.len() as u64);
         page.uncounted -= finished;
         progress.advance(finished);
+        self.leave_finished_page();
+        finished
+    }
+
+    /// Like [`Self::advance`], for a job that counts its items itself.
+    pub fn leave_finished_page(&mut self) {
         if let Some(page) = self.page.take_if(|_| self.pending.is_empty()) {
             self.visited += page.visited;
             self.position = page.next;
         }
-        finished
     }
 }
