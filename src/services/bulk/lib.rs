@@ -9,6 +9,7 @@
 //!   another node still runs it.
 //! - A reversible action only adds versions. The S3 handler enforces that for each write.
 
+mod batches;
 mod copy;
 mod execute;
 mod failure;
@@ -17,7 +18,6 @@ mod plan;
 mod request;
 mod scan;
 mod service;
-mod walk;
 
 pub use request::{normalize, undo_request};
 pub use service::{BulkService, CallerConnector};

@@ -1,4 +1,4 @@
-//! Adapts a [`Walk`] to the job runner, and stores its checkpoints.
+//! Adapts [`Batches`] to the job runner, and stores its checkpoints.
 
 use std::time::Duration;
 
@@ -8,8 +8,8 @@ use futures_util::stream::{self, BoxStream, StreamExt};
 use maintenance::{Extent, Job, JobError, Progress, Step};
 use tokio::time::timeout;
 
+use crate::batches::Batches;
 use crate::failure::Interruption;
-use crate::walk::Walk;
 
 /// A longer batch continues outside its turn, so that one user's large objects or rate limit cannot
 /// hold up the jobs of others.
@@ -36,11 +36,11 @@ impl<'a> Pass<'a> {
         cluster_state: &'a ClusterState,
         id: u64,
         job: &'a BulkJob,
-        walk: Walk<'a>,
+        batches: Batches<'a>,
     ) -> Self {
-        let batches = stream::unfold(walk, |mut walk| async move {
-            let result = walk.advance().await;
-            Some(((result, walk.checkpoint()), walk))
+        let batches = stream::unfold(batches, |mut batches| async move {
+            let result = batches.advance().await;
+            Some(((result, batches.checkpoint()), batches))
         });
         Self {
             cluster_state,

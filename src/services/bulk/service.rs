@@ -18,13 +18,13 @@ use tokio::io::DuplexStream;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::{sleep, timeout, timeout_at};
 
+use crate::batches::Batches;
 use crate::copy::WriteCheck;
 use crate::execute::{CONCURRENT_KEYS, Executor};
 use crate::failure::Interruption;
 use crate::pass::Pass;
 use crate::plan::Planner;
 use crate::scan::Scanner;
-use crate::walk::Walk;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// How long the requests of a cancelled or reassigned job may take to finish.
@@ -162,7 +162,7 @@ impl BulkService {
             &self.cluster_state,
             id,
             &job,
-            Walk::new(&executor, job.progress.clone()),
+            Batches::new(&executor, job.progress.clone()),
         );
         let work = async {
             // The time of a version shows whether the job can have written it.

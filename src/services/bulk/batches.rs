@@ -25,7 +25,7 @@ struct PendingKey {
 }
 
 /// The work of a job from its checkpoint on.
-pub(crate) struct Walk<'a> {
+pub(crate) struct Batches<'a> {
     executor: &'a Executor<'a>,
     scanner: Scanner<'a>,
     /// The listed keys from the first unfinished one on.
@@ -34,7 +34,7 @@ pub(crate) struct Walk<'a> {
     progress: BulkProgress,
 }
 
-impl<'a> Walk<'a> {
+impl<'a> Batches<'a> {
     pub(crate) fn new(executor: &'a Executor<'a>, mut progress: BulkProgress) -> Self {
         let ahead = std::mem::take(&mut progress.ahead);
         let counts = progress.counts;
