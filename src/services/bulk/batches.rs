@@ -1,16 +1,15 @@
 //! Processes the selected keys in batches, and tracks the position from which a job can resume.
 
-use std::collections::VecDeque;
-
 use admin_types::bulk::{BulkAction, BulkCounts, BulkProgress, BulkState, KeyOutcome, KeyResult};
 use futures_util::{FutureExt, StreamExt, stream};
+use maintenance::Walk;
 
 use crate::execute::{CONCURRENT_KEYS, Executor, change_result, problem_result};
 use crate::failure::{Interruption, KeyError};
 use crate::plan::{KeyHistory, Plan};
 use crate::scan::Scanner;
 
-/// The most keys in a batch, and the most listings before it.
+/// The most keys in a batch.
 const BATCH_KEYS_MAX: usize = 256;
 /// A batch ends with the key that takes it to this many bytes.
 const BATCH_BYTES: u64 = 512 << 20;
@@ -24,12 +23,20 @@ struct PendingKey {
     result: Option<KeyResult>,
 }
 
+impl PendingKey {
+    fn new(history: KeyHistory) -> Self {
+        Self {
+            history,
+            attempts: 0,
+            result: None,
+        }
+    }
+}
+
 /// The work of a job from its checkpoint on.
 pub(crate) struct Batches<'a> {
     executor: &'a Executor<'a>,
-    scanner: Scanner<'a>,
-    /// The listed keys from the first unfinished one on.
-    pending: VecDeque<PendingKey>,
+    walk: Walk<Scanner<'a>, PendingKey>,
     /// Covers no pending key.
     progress: BulkProgress,
 }
@@ -45,10 +52,10 @@ impl<'a> Batches<'a> {
             bytes: counts.bytes.saturating_sub(ahead.bytes),
             ..counts
         };
+        let start = Scanner::new(executor.request, executor.planner, &progress.after);
         Self {
             executor,
-            scanner: Scanner::new(executor.request, executor.planner, &progress.after),
-            pending: VecDeque::new(),
+            walk: Walk::new(start),
             progress,
         }
     }
@@ -59,7 +66,8 @@ impl<'a> Batches<'a> {
         let action = &self.executor.request.action;
         let is_listed_again =
             !matches!(action, BulkAction::Delete { .. } | BulkAction::Move { .. });
-        for result in self.pending.iter().filter_map(|key| key.result.as_ref()) {
+        let pending = &self.walk.pending;
+        for result in pending.iter().filter_map(|key| key.result.as_ref()) {
             if matches!(result.outcome, KeyOutcome::Written | KeyOutcome::Deleted) {
                 progress.counts.record(result);
                 if is_listed_again {
@@ -73,27 +81,23 @@ impl<'a> Batches<'a> {
     /// Processes one batch, and returns the job's state. After an error, no key has been passed over.
     pub(crate) async fn advance(&mut self) -> Result<BulkState, Interruption> {
         (self.executor.check_write)()?;
-        for _ in 0..BATCH_KEYS_MAX {
-            if self.pending.len() >= BATCH_KEYS_MAX || self.scanner.is_finished() {
-                break;
-            }
-            let page = self.scanner.next_page(self.executor.client).await;
-            let page = page.map_err(|error| Interruption::for_listing(&error))?;
-            self.pending
-                .extend(page.into_iter().map(|history| PendingKey {
-                    history,
-                    attempts: 0,
-                    result: None,
-                }));
-        }
+        let client = self.executor.client;
+        let list = |scanner: Scanner<'a>| async move {
+            let page = scanner.list(client).await;
+            page.map(|page| page.map_items(PendingKey::new))
+        };
+        let listed = self.walk.read_page(list).await;
+        listed.map_err(|error| Interruption::for_listing(&error))?;
         let processed = self.process_batch().await;
-        while let Some(result) = self.pending.front_mut().and_then(|key| key.result.take()) {
-            self.pending.pop_front();
+        let pending = &mut self.walk.pending;
+        while let Some(result) = pending.front_mut().and_then(|key| key.result.take()) {
+            pending.pop_front();
             record(&mut self.progress, result);
         }
+        self.walk.leave_finished_page();
         processed?;
         let counts = self.progress.counts;
-        Ok(if !self.pending.is_empty() || !self.scanner.is_finished() {
+        Ok(if !self.walk.is_finished() {
             BulkState::Running
         } else if counts.skipped + counts.failed > 0 {
             BulkState::Incomplete
@@ -106,7 +110,7 @@ impl<'a> Batches<'a> {
         let executor = self.executor;
         let mut bytes = 0;
         let mut attempts = Vec::new();
-        for key in self.pending.iter_mut().take(BATCH_KEYS_MAX) {
+        for key in self.walk.pending.iter_mut().take(BATCH_KEYS_MAX) {
             if key.result.is_some() || bytes >= BATCH_BYTES {
                 continue;
             }

@@ -17,7 +17,7 @@ pub(crate) struct Planner<'a> {
 }
 
 /// The versions of a key that matter to a job.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct KeyHistory {
     pub(crate) current: ListedVersion,
     /// The version that was current at the cutoff.

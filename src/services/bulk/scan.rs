@@ -1,6 +1,7 @@
 //! Lists the selected keys in order, in bounded memory.
 
 use admin_types::bulk::BulkRequest;
+use maintenance::Page;
 use s3_client::{Error, ListKind, ListQuery, S3Client};
 
 use crate::plan::{KeyHistory, Planner};
@@ -8,8 +9,11 @@ use crate::request::{covers, is_prefix};
 
 /// The page size for the versions of one key. The page also holds the keys that extend it.
 const KEY_PAGE_LEN: u32 = 100;
+/// A page of a walk ends after this many keys or listings.
+const WALK_PAGE_LEN: usize = 256;
 
 /// A position in the listing of a selection.
+#[derive(Clone)]
 pub(crate) struct Scanner<'a> {
     bucket: &'a str,
     planner: Planner<'a>,
@@ -49,6 +53,27 @@ impl<'a> Scanner<'a> {
 
     pub(crate) fn is_finished(&self) -> bool {
         self.paths.is_empty()
+    }
+
+    /// Returns the page of a [`Walk`](maintenance::Walk) at this position. It can span many paths.
+    pub(crate) async fn list(mut self, client: &S3Client) -> Result<Page<Self, KeyHistory>, Error> {
+        let mut items = Vec::new();
+        for listings in 0..WALK_PAGE_LEN {
+            if items.len() >= WALK_PAGE_LEN || self.is_finished() {
+                break;
+            }
+            match self.next_page(client).await {
+                Ok(keys) => items.extend(keys),
+                // Under a rate limit, so many listings may never succeed in a row.
+                Err(error) if listings > 0 && error.is_retryable() => break,
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(Page {
+            visited: items.len() as u64,
+            items,
+            next: (!self.is_finished()).then_some(self),
+        })
     }
 
     /// Lists one page, and returns the keys that it completes. A failed call can be repeated.
