@@ -293,6 +293,24 @@ def test_histories_and_selections_can_span_listing_pages(server):
     assert versions(s3, bucket) == set()
 
 
+@pytest.mark.parametrize("kind", ["copy", "move"])
+def test_transfer_has_a_total_and_counts_each_key_once_across_a_crash(kind):
+    with Server(1) as server:
+        s3, bucket, target = server.client(), server.bucket(), server.bucket()
+        create_items(s3.put_object, bucket, Body=b"data")
+        api, jobs = BulkApi(server), Job(server, "bulk")
+        # The job must outlast its first batch.
+        jobs.control("speed", percent=10)
+        job = api.start(transfer(kind, bucket, "", target, ""))
+        wait_until("the job has a total", lambda: jobs.status()["total"] == ITEMS, JOB_SECONDS)
+        wait_until("the job has written", lambda: len(list_keys(s3, target)) > 64, JOB_SECONDS)
+        server.kill()
+        server.start()
+        jobs.control("speed", percent=100)
+        status = api.wait(job, scanned=ITEMS, written=ITEMS, bytes=4 * ITEMS)
+        assert status["request"]["expectedKeys"] == ITEMS and len(list_keys(server.client(), target)) == ITEMS
+
+
 @pytest.mark.slow
 def test_undo_applies_once_to_each_key_when_its_node_is_killed():
     with Lab(nodes=4, drives=1) as lab:

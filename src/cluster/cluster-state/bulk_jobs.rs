@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use drive::FormatLevel;
 use serde::{Deserialize, Serialize};
 use stored_types::bulk::{BulkProgress, BulkRequest, BulkState};
 use types::Slot;
@@ -112,6 +113,19 @@ pub enum BulkChange {
     },
 }
 
+impl BulkChange {
+    pub(crate) fn required_level(&self) -> FormatLevel {
+        match self {
+            Self::Report { progress, .. }
+                if progress.total.is_some() || progress.in_flight.is_some() =>
+            {
+                FormatLevel::V10
+            }
+            _ => FormatLevel::BASELINE,
+        }
+    }
+}
+
 impl State {
     /// Returns the node that runs a job. Following a slot's lease spreads the jobs over the nodes,
     /// and moves them away from a failed one.
@@ -170,6 +184,8 @@ impl State {
                 job.request.continue_on_error |= continue_on_error;
                 job.state = BulkState::Running;
                 job.progress.error = None;
+                // Others may have deleted these keys while the job was stopped.
+                job.progress.in_flight = None;
                 job.attempt = job.attempt.wrapping_add(1);
                 job.generation = self.generation;
             }

@@ -71,6 +71,7 @@ impl Command {
             | Self::ForBucket { command, .. } => command.required_level(),
             Self::IfUnchanged { command, .. } => command.required_level().max(FormatLevel::V10),
             Self::Identity { change, .. } => change.required_level(),
+            Self::BulkJob { change, .. } => change.required_level(),
             Self::SetBucketSetting { setting, .. } => setting.required_level(),
             Self::SetRoot { credential, .. } => credential.required_level(),
             Self::IdentityBatch { .. } | Self::Sites(SiteChange::ConfirmAccess { .. }) => {
@@ -115,7 +116,6 @@ impl Command {
             | Self::SetRollouts(_)
             | Self::Sites(_)
             | Self::Jobs(_)
-            | Self::BulkJob { .. }
             | Self::RecordSetup { .. }
             | Self::SetRateLimit { .. }
             | Self::RaiseFormatLevel { .. } => FormatLevel::BASELINE,

@@ -296,6 +296,24 @@ fn bulk_job_commands_apply_without_losing_a_field() {
 }
 
 #[test]
+fn bulk_counts_need_level_10_and_keys_in_flight_do_not_outlast_a_stop() {
+    let commands = include_str!("golden/level-10/bulk-counts.jsonl");
+    let report: crate::Command = parse(commands.lines().last().unwrap());
+    assert_eq!(report.required_level(), crate::FormatLevel::V10);
+    let mut state = apply_commands(1000, commands);
+    let job = &state.bulk_jobs[&0];
+    let expected = r#"{"total":9,"inFlight":{"lastKey":"a/m","keys":2,"bytes":7}}"#;
+    assert_preserves(&job.progress, expected);
+    let resume = crate::BulkChange::Resume {
+        caller: job.caller.clone(),
+        continue_on_error: false,
+    };
+    state.change_bulk_job(0, &resume, 5).unwrap();
+    let expected = r#"{"total":9,"inFlight":null}"#;
+    assert_preserves(&state.bulk_jobs[&0].progress, expected);
+}
+
+#[test]
 fn setup_commands_apply_without_losing_a_field() {
     let state = apply_commands(1000, include_str!("golden/level-9/setup.jsonl"));
     let expected = r#"{"applied":"ab","started":"ab","handled":{"1":"ab","2":"ab"}}"#;

@@ -5,7 +5,7 @@
 use serde::{Deserialize, Serialize};
 pub use stored_types::bulk::{
     BulkAction, BulkCounts, BulkProgress, BulkRequest, BulkState, DeleteMode, Destination,
-    KeyOutcome, KeyResult, LastChange,
+    KeyOutcome, KeyResult, KeysInFlight, LastChange,
 };
 
 /// The most entries of [`BulkRequest::paths`].
@@ -36,7 +36,7 @@ pub struct BulkJobStatus {
     pub id: String,
     /// The user who started it.
     pub user: String,
-    /// What it does.
+    /// What it does. `expectedKeys` has the job's own count, if there is one.
     pub request: BulkRequest,
     /// Its state.
     pub state: BulkState,

@@ -21,6 +21,7 @@ pub struct BulkRequest {
     #[serde(default)]
     pub continue_on_error: bool,
     /// The number of selected keys according to a preview. It is used only to display progress.
+    /// Without it, the job counts them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub expected_keys: Option<u64>,
 }
@@ -177,7 +178,8 @@ pub struct KeyResult {
     pub reason: Option<String>,
 }
 
-/// Numbers of keys by outcome. After a node failure, those of a deletion or move can be too low.
+/// Numbers of keys by outcome. Below format level 10, those of a deletion or move can be too low
+/// after a node failure.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "camelCase")]
@@ -240,9 +242,30 @@ pub struct BulkProgress {
     /// Those of them that follow `after`, and that the job counts again when it resumes.
     #[serde(default)]
     pub ahead: BulkCounts,
+    /// The number of selected keys, once the job has counted them. Needs format level 10.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub total: Option<u64>,
+    /// What a deletion or move may remove before its next checkpoint. Needs format level 10.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub in_flight: Option<KeysInFlight>,
     /// The first keys that were skipped or failed, at most 100.
     pub problems: Vec<KeyResult>,
     /// Why the job has stopped, or is retrying.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
+}
+
+/// The uncounted keys from [`BulkProgress::after`] up to a key.
+///
+/// A removed key leaves the listing, so the node that takes over counts how many of these are gone.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct KeysInFlight {
+    /// The end of the range, inclusive.
+    pub last_key: String,
+    /// The number of keys.
+    pub keys: u64,
+    /// The size of their current versions.
+    pub bytes: u64,
 }

@@ -1,6 +1,11 @@
 //! Processes the selected keys in batches, and tracks the position from which a job can resume.
 
-use admin_types::bulk::{BulkAction, BulkCounts, BulkProgress, BulkState, KeyOutcome, KeyResult};
+use std::collections::VecDeque;
+
+use admin_types::bulk::{
+    BulkAction, BulkCounts, BulkProgress, BulkState, KeyOutcome, KeyResult, KeysInFlight,
+};
+use cluster_state::FormatLevel;
 use futures_util::{FutureExt, StreamExt, stream};
 use maintenance::Walk;
 
@@ -31,18 +36,32 @@ impl PendingKey {
             result: None,
         }
     }
+
+    /// Returns its result, if it was changed.
+    fn change(&self) -> Option<&KeyResult> {
+        let result = self.result.as_ref();
+        result.filter(|result| matches!(result.outcome, KeyOutcome::Written | KeyOutcome::Deleted))
+    }
 }
 
 /// The work of a job from its checkpoint on.
 pub(crate) struct Batches<'a> {
     executor: &'a Executor<'a>,
     walk: Walk<Scanner<'a>, PendingKey>,
-    /// Covers no pending key.
+    /// Covers no pending key. Its keys in flight are those of an earlier run.
     progress: BulkProgress,
+    /// Whether the format level lets checkpoints have a total and keys in flight.
+    stores_counts: bool,
+    /// Counts the selection ahead of the walk. With it, the number of keys that it has passed.
+    counter: Option<(Scanner<'a>, u64)>,
 }
 
 impl<'a> Batches<'a> {
-    pub(crate) fn new(executor: &'a Executor<'a>, mut progress: BulkProgress) -> Self {
+    pub(crate) fn new(
+        executor: &'a Executor<'a>,
+        mut progress: BulkProgress,
+        level: FormatLevel,
+    ) -> Self {
         let ahead = std::mem::take(&mut progress.ahead);
         let counts = progress.counts;
         progress.counts = BulkCounts {
@@ -53,8 +72,13 @@ impl<'a> Batches<'a> {
             ..counts
         };
         let start = Scanner::new(executor.request, executor.planner, &progress.after);
+        let stores_counts = level >= FormatLevel::V10;
+        let needs_total = progress.total.or(executor.request.expected_keys).is_none();
         Self {
             executor,
+            stores_counts,
+            counter: (stores_counts && needs_total)
+                .then(|| (start.clone(), progress.counts.scanned)),
             walk: Walk::new(start),
             progress,
         }
@@ -63,24 +87,66 @@ impl<'a> Batches<'a> {
     /// Returns the checkpoint. It also counts the changed keys that follow an unfinished one.
     pub(crate) fn checkpoint(&self) -> BulkProgress {
         let mut progress = self.progress.clone();
-        let action = &self.executor.request.action;
-        let is_listed_again =
-            !matches!(action, BulkAction::Delete { .. } | BulkAction::Move { .. });
-        let pending = &self.walk.pending;
-        for result in pending.iter().filter_map(|key| key.result.as_ref()) {
-            if matches!(result.outcome, KeyOutcome::Written | KeyOutcome::Deleted) {
-                progress.counts.record(result);
-                if is_listed_again {
-                    progress.ahead.record(result);
-                }
+        for result in self.walk.pending.iter().filter_map(PendingKey::change) {
+            progress.counts.record(result);
+            if !self.removes_keys() {
+                progress.ahead.record(result);
             }
         }
+        progress.in_flight = progress.in_flight.or_else(|| self.keys_in_flight());
         progress
     }
 
+    fn removes_keys(&self) -> bool {
+        let action = &self.executor.request.action;
+        matches!(action, BulkAction::Delete { .. } | BulkAction::Move { .. })
+    }
+
+    fn keys_in_flight(&self) -> Option<KeysInFlight> {
+        (self.stores_counts && self.removes_keys())
+            .then(|| describe_unchanged(&self.walk.pending))
+            .flatten()
+    }
+
+    /// Counts the keys that an earlier run removed after its last checkpoint.
+    async fn count_removed_keys(&mut self) -> Result<(), Interruption> {
+        let (Some(in_flight), Some(start)) = (&self.progress.in_flight, self.walk.position())
+        else {
+            return Ok(());
+        };
+        let client = self.executor.client;
+        let left = start.clone().measure_through(&in_flight.last_key, client);
+        let left = left
+            .await
+            .map_err(|error| Interruption::for_listing(&error))?;
+        let removed = record_removed(&mut self.progress, &self.executor.request.action, left);
+        if let Some((_, keys)) = &mut self.counter {
+            *keys += removed;
+        }
+        Ok(())
+    }
+
+    /// Continues the count. An error ends it without a total, and is left to the walk to report.
+    async fn count_selection(&mut self) {
+        let Some((mut scanner, passed)) = self.counter.take() else {
+            return;
+        };
+        match scanner.count(self.executor.client).await {
+            Ok(keys) if scanner.is_finished() => self.progress.total = Some(passed + keys),
+            Ok(keys) => self.counter = Some((scanner, passed + keys)),
+            Err(_) => {}
+        }
+    }
+
     /// Processes one batch, and returns the job's state. After an error, no key has been passed over.
+    ///
+    /// A call that lists new keys in flight changes none of them, so that the caller can store the
+    /// checkpoint first.
     pub(crate) async fn advance(&mut self) -> Result<BulkState, Interruption> {
         (self.executor.check_write)()?;
+        self.count_removed_keys().await?;
+        self.count_selection().await;
+        let is_new_page = self.walk.pending.is_empty();
         let client = self.executor.client;
         let list = |scanner: Scanner<'a>| async move {
             let page = scanner.list(client).await;
@@ -88,6 +154,9 @@ impl<'a> Batches<'a> {
         };
         let listed = self.walk.read_page(list).await;
         listed.map_err(|error| Interruption::for_listing(&error))?;
+        if is_new_page && self.keys_in_flight().is_some() {
+            return Ok(BulkState::Running);
+        }
         let processed = self.process_batch().await;
         let pending = &mut self.walk.pending;
         while let Some(result) = pending.front_mut().and_then(|key| key.result.take()) {
@@ -96,10 +165,12 @@ impl<'a> Batches<'a> {
         }
         self.walk.leave_finished_page();
         processed?;
+        if !self.walk.is_finished() {
+            return Ok(BulkState::Running);
+        }
         let counts = self.progress.counts;
-        Ok(if !self.walk.is_finished() {
-            BulkState::Running
-        } else if counts.skipped + counts.failed > 0 {
+        self.progress.total = self.stores_counts.then_some(counts.scanned);
+        Ok(if counts.skipped + counts.failed > 0 {
             BulkState::Incomplete
         } else {
             BulkState::Completed
@@ -175,5 +246,91 @@ fn record(progress: &mut BulkProgress, result: KeyResult) {
         && serde_json::to_vec(problems).is_ok_and(|json| json.len() < PROBLEMS_LEN_MAX)
     {
         problems.push(result);
+    }
+}
+
+/// Describes the pending keys that a checkpoint does not count.
+fn describe_unchanged(pending: &VecDeque<PendingKey>) -> Option<KeysInFlight> {
+    let unchanged = || pending.iter().filter(|key| key.change().is_none());
+    Some(KeysInFlight {
+        last_key: pending.back()?.history.current.key.clone(),
+        keys: unchanged().count() as u64,
+        bytes: unchanged().map(|key| key.history.current.size).sum(),
+    })
+}
+
+/// Counts the keys in flight as removed, except the keys and bytes that are `left`. Returns the
+/// number of removed keys.
+fn record_removed(progress: &mut BulkProgress, action: &BulkAction, left: (u64, u64)) -> u64 {
+    let Some(in_flight) = progress.in_flight.take() else {
+        return 0;
+    };
+    let (counts, keys) = (&mut progress.counts, in_flight.keys.saturating_sub(left.0));
+    counts.scanned += keys;
+    if action.destination().is_none() {
+        counts.deleted += keys;
+    } else if keys > 0 {
+        counts.written += keys;
+        counts.bytes += in_flight.bytes.saturating_sub(left.1);
+    }
+    keys
+}
+
+#[cfg(test)]
+mod tests {
+    use admin_types::bulk::{DeleteMode, Destination};
+
+    use super::*;
+
+    /// Returns a checkpoint with four keys of ten bytes, of which one is removed and one skipped.
+    fn checkpoint() -> BulkProgress {
+        let pending = |(name, outcome): (&str, Option<KeyOutcome>)| {
+            let mut key = PendingKey::new(KeyHistory::default());
+            key.history.current.key = name.to_owned();
+            key.history.current.size = 10;
+            key.result = outcome.map(|outcome| problem_result(&key.history, outcome, ""));
+            key
+        };
+        let keys = [
+            ("a", None),
+            ("b", Some(KeyOutcome::Skipped)),
+            ("c", None),
+            ("d", Some(KeyOutcome::Written)),
+        ];
+        BulkProgress {
+            in_flight: describe_unchanged(&keys.map(pending).into()),
+            ..BulkProgress::default()
+        }
+    }
+
+    #[test]
+    fn keys_in_flight_that_are_gone_count_once_as_moved_or_deleted() {
+        assert_eq!(checkpoint().in_flight.unwrap().last_key, "d");
+        let destination = Destination {
+            bucket: "bucket".to_owned(),
+            strip_prefix: String::new(),
+            prefix: String::new(),
+            overwrite: false,
+        };
+        let (relocate, mode) = (BulkAction::Move { destination }, DeleteMode::Current);
+        for (action, left, expected) in [
+            (&relocate, (1, 10), [2, 2, 0, 20]),
+            (&BulkAction::Delete { mode }, (1, 10), [2, 0, 2, 0]),
+            (&relocate, (3, 30), [0; 4]),
+            // Other clients have added keys, or replaced them by smaller ones.
+            (&relocate, (5, 5), [0; 4]),
+        ] {
+            let mut progress = checkpoint();
+            assert_eq!(record_removed(&mut progress, action, left), expected[0]);
+            assert_eq!(record_removed(&mut progress, action, (0, 0)), 0);
+            let BulkCounts {
+                scanned,
+                written,
+                deleted,
+                bytes,
+                ..
+            } = progress.counts;
+            assert_eq!([scanned, written, deleted, bytes], expected);
+        }
     }
 }

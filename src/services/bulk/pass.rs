@@ -72,6 +72,7 @@ impl<'a> Pass<'a> {
             error: None,
             ..reached
         };
+        self.show_progress(progress);
         match result {
             Ok(state) => self.state = state,
             Err(Interruption::Released) => self.has_ended = true,
@@ -82,6 +83,19 @@ impl<'a> Pass<'a> {
             }
         }
         self.has_ended |= self.state != BulkState::Running;
+    }
+
+    fn show_progress(&self, progress: &Progress) {
+        let total = self.progress.total.or(self.job.request.expected_keys);
+        let extent = total.map_or(Extent::Unknown, Extent::Items);
+        progress.set(self.progress.counts.scanned, extent);
+    }
+
+    /// Returns whether the next batch can remove keys that the stored checkpoint does not cover.
+    fn has_unsaved_keys_in_flight(&self) -> bool {
+        let [current, saved] = [&self.progress, &self.saved]
+            .map(|progress| progress.in_flight.as_ref().map(|keys| &keys.last_key));
+        current.is_some() && current != saved
     }
 
     /// Makes the runner delay the next batch if the last one must be retried. The cause is left out,
@@ -117,14 +131,7 @@ impl<'a> Pass<'a> {
 
 impl Job for Pass<'_> {
     async fn wait_for_work(&mut self, progress: &Progress) -> Result<(), JobError> {
-        if !progress.is_in_pass() {
-            let extent = self
-                .job
-                .request
-                .expected_keys
-                .map_or(Extent::Unknown, Extent::Items);
-            progress.set(self.progress.counts.scanned, extent);
-        }
+        self.show_progress(progress);
         if self.is_batch_running {
             self.run_batch(progress).await;
             self.check_retry()?;
@@ -134,6 +141,9 @@ impl Job for Pass<'_> {
 
     async fn step(&mut self, progress: &Progress) -> Result<Step, JobError> {
         if !self.has_ended {
+            if self.has_unsaved_keys_in_flight() {
+                self.report().await?;
+            }
             let _ = timeout(TURN_DURATION_MAX, self.run_batch(progress)).await;
         }
         if !self.has_ended {

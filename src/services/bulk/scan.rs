@@ -11,6 +11,8 @@ use crate::request::{covers, is_prefix};
 const KEY_PAGE_LEN: u32 = 100;
 /// A page of a walk ends after this many keys or listings.
 const WALK_PAGE_LEN: usize = 256;
+/// A step of a count ends after this many keys.
+const COUNT_STEP_KEYS: u64 = 8_000;
 
 /// A position in the listing of a selection.
 #[derive(Clone)]
@@ -74,6 +76,43 @@ impl<'a> Scanner<'a> {
             items,
             next: (!self.is_finished()).then_some(self),
         })
+    }
+
+    /// Passes some keys, at least as many as [`Self::list`] would, and returns their number. A path
+    /// that is one key counts without a listing.
+    pub(crate) async fn count(&mut self, client: &S3Client) -> Result<u64, Error> {
+        let (mut keys, mut listings) = (0, 0);
+        while let Some((path, later_paths)) = self.paths.split_first() {
+            if !is_prefix(path) {
+                self.paths = later_paths;
+                keys += 1;
+            } else if keys < COUNT_STEP_KEYS && listings < WALK_PAGE_LEN {
+                keys += self.next_page(client).await?.len() as u64;
+                listings += 1;
+            } else {
+                break;
+            }
+        }
+        Ok(keys)
+    }
+
+    /// Returns the number of keys up to and including `last_key`, and the size of their current
+    /// versions.
+    pub(crate) async fn measure_through(
+        mut self,
+        last_key: &str,
+        client: &S3Client,
+    ) -> Result<(u64, u64), Error> {
+        let (mut keys, mut bytes) = (0, 0);
+        while !self.is_finished() && self.after.as_str() < last_key {
+            for KeyHistory { current, .. } in self.next_page(client).await? {
+                if current.key.as_str() <= last_key {
+                    keys += 1;
+                    bytes += current.size;
+                }
+            }
+        }
+        Ok((keys, bytes))
     }
 
     /// Lists one page, and returns the keys that it completes. A failed call can be repeated.

@@ -158,11 +158,12 @@ impl BulkService {
         };
         let check_write = || self.check_write(id, &job);
         let executor = self.executor(&client, &job.request, job.started_ms, &check_write);
+        let level = self.cluster_state.view().format_level;
         let pass = Pass::new(
             &self.cluster_state,
             id,
             &job,
-            Batches::new(&executor, job.progress.clone()),
+            Batches::new(&executor, job.progress.clone(), level),
         );
         let work = async {
             // The time of a version shows whether the job can have written it.

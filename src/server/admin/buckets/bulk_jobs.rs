@@ -212,7 +212,10 @@ fn describe(id: u64, job: &BulkJob, state: &State) -> BulkJobStatus {
         user: root
             .map_or(&job.caller.user, |root| &root.access_key)
             .clone(),
-        request: job.request.clone(),
+        request: BulkRequest {
+            expected_keys: job.progress.total.or(job.request.expected_keys),
+            ..job.request.clone()
+        },
         state: job.state,
         is_paused: job.state == BulkState::Running
             && state.jobs.controls.paused.contains(&JobKind::Bulk),
