@@ -236,7 +236,7 @@ pub struct RebuildProgress {
     pub started: String,
     /// When this response was built.
     pub last_update: String,
-    /// The number of keys to scan.
+    /// The estimated number of keys to scan.
     pub objects_total_count: u64,
     /// The number of keys scanned.
     pub items_healed: u64,

@@ -5,6 +5,9 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 pub use stored_types::jobs::{ControlChange, JobControls, JobKind};
 
+/// The [`JobStatus::target`] of a node's rebuild, which is a [`JobKind::Heal`].
+pub const REBUILD_TARGET: &str = "rebuild";
+
 /// The response to `GET jobs`.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
@@ -31,7 +34,8 @@ pub struct KindStatus {
     pub speed_percent: f64,
     /// Totals since the process started.
     pub counters: JobCounters,
-    /// The jobs, failing ones first. Without any, the last one that ended, or an idle entry.
+    /// The jobs, failing ones first, and one that has finished since the last of them started.
+    /// Without any, the last one that ended, or an idle entry.
     pub jobs: Vec<JobStatus>,
     /// The number of further jobs, which are not listed.
     pub omitted: usize,
@@ -65,8 +69,15 @@ pub struct JobStatus {
     pub waiting_for: Option<String>,
     /// The items visited in the current or last pass, including those before a restart.
     pub done: u64,
-    /// The estimated number of items in the current pass.
+    /// The number of items in the current pass. An estimate, unless `isTotalExact` is set.
     pub total: Option<u64>,
+    /// Whether the total was counted.
+    #[serde(default)]
+    pub is_total_exact: bool,
+    /// Whether it has ended after visiting all of its items, of which some may have failed. Never
+    /// set for a job that was stopped, or that recurs.
+    #[serde(default)]
+    pub is_finished: bool,
     /// Items per second, over the last minute at most.
     pub rate: f64,
     /// The estimated time until the pass ends.

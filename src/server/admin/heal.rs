@@ -168,21 +168,17 @@ impl Handler for routes::GetBackgroundHealStatus {
         let offline_nodes = offline.map(|node| node.address.clone()).collect();
         let host_metrics = admin.host_metrics().await;
         let mut sets: BTreeMap<usize, Vec<DriveInfo>> = BTreeMap::new();
-        let counts = host_metrics
-            .values()
-            .flatten()
-            .map(|host_metrics| host_metrics.heal_scan);
-        let (scanned, total) = slowest_progress(counts);
         let damaged = count_damaged(admin);
         for node in &nodes {
             for drive in &node.drives {
                 let mut entry = drive_info(drive);
-                let drive_metrics = host_metrics
-                    .get(&node.address)
-                    .and_then(|metrics| metrics.as_ref().ok()?.drives.get(&drive.path));
-                if let Some(drive_metrics) =
-                    drive_metrics.filter(|_| drive.state == DriveState::Healing)
+                let metrics = host_metrics.get(&node.address);
+                if drive.state == DriveState::Healing
+                    && let Some(Ok(metrics)) = metrics
+                    && let Some(drive_metrics) = metrics.drives.get(&drive.path)
                 {
+                    // A drive is rebuilt by its own node.
+                    let (scanned, total) = metrics.heal_scan;
                     let bytes_done = rebuilt_bytes(drive, &nodes, scanned, total);
                     entry.usedspace = Some(bytes_done);
                     entry.heal_info = Some(RebuildProgress {
@@ -219,7 +215,7 @@ impl Handler for routes::GetBackgroundHealStatus {
     }
 }
 
-/// Estimates how many bytes of a drive are rebuilt, from the progress of the heal scan.
+/// Estimates how many bytes of a drive are rebuilt, from the progress of its rebuild.
 ///
 /// `mc admin heal` shows a drive's used space, relative to its set, as the progress. The real
 /// figure includes preallocated and foreign files, so an empty drive could look complete.
@@ -230,14 +226,6 @@ fn rebuilt_bytes(drive: &Drive, nodes: &[Node], scanned: u64, total: u64) -> u64
     let percent = (scanned.saturating_mul(100) / total.max(1)).min(99);
     let estimate = peers.filter_map(used).min().unwrap_or(0) / 100 * percent;
     estimate.min(used(drive).unwrap_or(0))
-}
-
-/// Returns the `(scanned, total)` counts of the node with the most keys left.
-///
-/// Each node scans all keys and heals its own share, so that node determines a rebuild's progress.
-fn slowest_progress(counts: impl Iterator<Item = (u64, u64)>) -> (u64, u64) {
-    let last = counts.max_by_key(|&(scanned, total)| (total.saturating_sub(scanned), total));
-    last.unwrap_or_default()
 }
 
 #[cfg(test)]
@@ -281,11 +269,5 @@ mod tests {
                 "{target}"
             );
         }
-    }
-
-    #[test]
-    fn rebuild_progress_follows_slowest_node() {
-        let counts = [(90, 90), (20, 100), (60, 100)];
-        assert_eq!(slowest_progress(counts.into_iter()), (20, 100));
     }
 }

@@ -24,7 +24,7 @@ pub use slot_bytes::{UnknownSlotUsage, bytes_per_position};
 use support::tick;
 use tokio::sync::watch;
 use tokio::time::Instant;
-use types::{BucketId, BucketUsage, NodeId, QuotaCharge, Timestamp};
+use types::{BucketId, BucketUsage, NodeId, QuotaCharge, Slot, Timestamp};
 
 use crate::node_admin_client::NodeAdminClient;
 
@@ -34,6 +34,8 @@ const QUOTA_FETCH_INTERVAL: Duration = Duration::from_secs(2);
 const METRICS_FETCH_INTERVAL: Duration = Duration::from_secs(10);
 /// Buckets per response. At up to 400 bytes each, a page fits in one message between nodes.
 const PAGE_LEN: usize = 10_000;
+/// The least size of a part other than the last, in bytes.
+const PART_LEN_MIN: u64 = 5 << 20;
 
 /// The usage of all buckets.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -257,6 +259,25 @@ impl UsageSnapshot {
         self.buckets.values().map(|[.., bytes]| *bytes).sum()
     }
 
+    /// Estimates the number of record keys: those of objects, uploads and parts. Returns `None`
+    /// before the first count.
+    ///
+    /// Parts have no counter. They are the `index_entries` that nothing else explains, as far as
+    /// the stored bytes allow for them.
+    pub(crate) fn estimate_keys(&self, index_entries: u64) -> Option<u64> {
+        let (mut keys, mut explained, mut bytes) = (self.uploads, 0, 0);
+        for (&id, &[objects, .., version_bytes]) in self.buckets.iter() {
+            // The distribution includes deleted keys, but a stored snapshot has none.
+            let own = objects.max(self.distribution(id).versions.iter().sum());
+            keys += own;
+            // A bucket has an entry for its counters, and one for each slot in which it has keys.
+            explained += self.charged(id).objects + 1 + own.min(Slot::COUNT.into());
+            bytes += version_bytes + self.parts.get(&id).copied().unwrap_or(0);
+        }
+        let parts = index_entries.saturating_sub(explained);
+        (self.counted_ms > 0).then_some(keys + parts.min(bytes / PART_LEN_MIN))
+    }
+
     /// Returns the usage of each counted bucket.
     pub fn buckets(&self) -> BTreeMap<BucketId, BucketUsage> {
         let bucket = |(id, totals): (&u64, &[u64; 4])| {
@@ -354,6 +375,28 @@ mod tests {
         source.until = Some(Instant::now());
         assert!(fetch(&copy, &source).await == source);
         assert!(sent.get() < 200, "{}", sent.get());
+    }
+
+    #[test]
+    fn key_estimate_includes_parts_but_no_other_index_entries() {
+        let estimate = |bytes, index_entries| {
+            let counters = UsageCounters {
+                objects: 1501,
+                charged_objects: 1501,
+                bytes,
+                ..UsageCounters::default()
+            };
+            let totals = BTreeMap::from([(1, counters)]);
+            let usage =
+                UsageSnapshot::default().with_totals(&totals, None, Timestamp::from_millis(1));
+            usage.estimate_keys(index_entries)
+        };
+        assert_eq!(UsageSnapshot::default().estimate_keys(4416), None);
+        for index_entries in [1104, 3123, 4416] {
+            assert_eq!(estimate(1 << 20, index_entries), Some(1501));
+        }
+        assert_eq!(estimate(1 << 40, 1501 + 1025), Some(1501));
+        assert_eq!(estimate(1 << 40, 1501 + 1025 + 9000), Some(1501 + 9000));
     }
 
     #[test]

@@ -9,7 +9,6 @@ use node_drives::status::drive_report;
 use node_drives::topology::Topology;
 
 use crate::local_node::LocalNode;
-use crate::node_admin_client::NodeAdminClient;
 
 /// One drive at one moment. The capacity of an offline drive is unknown, and given as zero.
 #[derive(Default)]
@@ -52,22 +51,16 @@ impl DriveReading {
     }
 }
 
-/// Returns the drive reports of all live nodes.
-pub(crate) fn all_drives(
-    topology: &Topology,
-    admin_client: &NodeAdminClient,
-) -> Vec<NodeDriveStatus> {
-    let remote = admin_client
-        .live_peers()
-        .flat_map(|member| member.status.drives);
-    let local = topology.local_handles().map(|handle| drive_report(handle));
-    local.chain(remote).collect()
-}
-
 impl LocalNode {
     /// Returns the drive reports of all live nodes.
     pub fn drive_reports(&self) -> Vec<NodeDriveStatus> {
-        all_drives(&self.topology, &self.admin_client)
+        let peers = self.admin_client.live_peers();
+        let remote = peers.flat_map(|member| member.status.drives);
+        let local = self
+            .topology
+            .local_handles()
+            .map(|handle| drive_report(handle));
+        local.chain(remote).collect()
     }
 
     /// Reads the drives of all nodes. Omits drained ones, so that unplugging them raises no alert.

@@ -339,6 +339,7 @@ impl Job for ManualHeal<'_> {
 
     async fn step(&mut self, progress: &Progress) -> Result<Step, JobError> {
         let Some((bucket, job)) = self.buckets.front_mut() else {
+            progress.set_finished();
             return Ok(self.finish(match self.unreported_failures {
                 0 => HealState::Finished,
                 count => HealState::Stopped(format!(

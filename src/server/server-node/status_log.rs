@@ -1,5 +1,5 @@
-//! Logs each change of the cluster's status once: node outages, write outages and healing. At
-//! startup, also logs stored policies that need attention.
+//! Logs each change of the cluster's status once: node outages, write outages and healing. Also
+//! logs the progress of healing and, at startup, stored policies that need attention.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,6 +13,7 @@ use server_telemetry::router::MonitoredNode;
 use support::tick;
 use tokio::time::Instant;
 
+use crate::heal_status::PROGRESS_LOG_INTERVAL;
 use crate::local_node::LocalNode;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -33,7 +34,7 @@ struct StatusLog {
     polls_until_healed: u8,
 }
 
-/// Logs nothing while the node is drained or stopping. Never returns.
+/// Logs no change while the node is drained or stopping. Never returns.
 pub fn run(node: Arc<LocalNode>) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let mut log = StatusLog {
@@ -44,8 +45,13 @@ pub fn run(node: Arc<LocalNode>) -> BoxFuture<'static, ()> {
             link_faults: BTreeMap::new(),
             polls_until_healed: HEALED_POLLS,
         };
+        let mut progress_logged = Instant::now();
         loop {
             tick(POLL_INTERVAL).await;
+            if progress_logged.elapsed() >= PROGRESS_LOG_INTERVAL {
+                progress_logged = Instant::now();
+                node.log_heal_progress();
+            }
             let health = node.health();
             if health.phase == Phase::Draining {
                 continue;

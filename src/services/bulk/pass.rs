@@ -150,6 +150,9 @@ impl Job for Pass<'_> {
             return self.check_retry().map(|()| Step::Continue);
         }
         self.report().await?;
+        if matches!(self.state, BulkState::Completed | BulkState::Incomplete) {
+            progress.set_finished();
+        }
         Ok(Step::Exit)
     }
 

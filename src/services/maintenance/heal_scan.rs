@@ -240,7 +240,7 @@ impl Job for HealScanJob<'_> {
     async fn checkpoint(&mut self, progress: &Progress) -> Result<(), JobError> {
         let position = self.pass.as_ref().map(|pass| pass.scan.position());
         self.checkpoint
-            .save(self.store, IndexPosition::new(position, progress))
+            .save(self.store, IndexPosition::new(position, progress.done()))
             .await
     }
 }

@@ -70,7 +70,7 @@ pub use relocation::run_relocation;
 pub use rewrap::{Rewrapper, fail_mismatched_rewraps};
 pub use runner::checkpoint::LocalCheckpoint;
 pub use runner::{Extent, Job, JobError, JobRunner, ListedJob, Progress, Step};
-pub use stats::{MaintenanceStats, RebuildProgress};
+pub use stats::MaintenanceStats;
 pub use store_sync::{StoreSync, apply_layout, catch_up};
 pub use tasks::{Maintenance, NamedTask};
 pub use walk::versions::{KeyVersion, VersionCursor};

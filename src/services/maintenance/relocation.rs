@@ -137,7 +137,7 @@ impl Job for RelocationJob<'_> {
         let position = self.pass.as_ref().map(RelocationPass::position);
         let saved = self
             .checkpoint
-            .save(self.store, IndexPosition::new(position, progress))
+            .save(self.store, IndexPosition::new(position, progress.done()))
             .await;
         if let Err(error) = self.report(&[]).await {
             tracing::debug!(%error, "failed to report the progress of the change of width");

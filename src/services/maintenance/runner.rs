@@ -92,6 +92,7 @@ struct JobGroup {
     working: Arc<()>,
     counters: Arc<Mutex<JobCounters>>,
     jobs: Mutex<Vec<Arc<Progress>>>,
+    /// A job that has ended since the last one started: the last to finish, or else to stop.
     last_ended: Mutex<Arc<Progress>>,
 }
 
@@ -114,8 +115,11 @@ pub struct ListedJob<'a> {
 impl Drop for ListedJob<'_> {
     fn drop(&mut self) {
         self.progress.finish_pass();
-        *self.group.last_ended.lock() = Arc::clone(&self.progress);
         let mut jobs = self.group.jobs.lock();
+        let mut last_ended = self.group.last_ended.lock();
+        if self.progress.is_finished() || !last_ended.is_finished() {
+            *last_ended = Arc::clone(&self.progress);
+        }
         jobs.retain(|job| !Arc::ptr_eq(job, &self.progress));
         if jobs.is_empty() {
             // A later job must not wait for the step of one that was stopped.
@@ -146,6 +150,7 @@ impl JobRunner {
         let group = self.group(kind);
         let progress = Arc::new(Progress::new(target, &group.counters));
         group.jobs.lock().push(Arc::clone(&progress));
+        *group.last_ended.lock() = Arc::default();
         ListedJob { group, progress }
     }
 
@@ -290,16 +295,18 @@ impl JobRunner {
         })
     }
 
-    /// Returns the status of the kinds that have controls or work. `estimate` counts the items in an
-    /// extent.
+    /// Returns the status of the kinds that have controls or work. `estimate` returns the number of
+    /// items in an extent that was not counted.
     pub fn report(&self, estimate: &dyn Fn(&Extent) -> Option<u64>) -> Vec<KindStatus> {
         let describe = |kind| {
             let group = self.group(kind);
             let is_paused = self.is_paused(kind);
-            let mut jobs = group.jobs.lock().clone();
-            if jobs.is_empty() {
-                jobs.push(Arc::clone(&group.last_ended.lock()));
-            }
+            let jobs = {
+                let jobs = group.jobs.lock();
+                let ended = group.last_ended.lock();
+                let ended = Some(&*ended).filter(|job| jobs.is_empty() || job.is_finished());
+                Vec::from_iter(jobs.iter().chain(ended).cloned())
+            };
             let mut jobs: Vec<_> = jobs
                 .iter()
                 .map(|job| job.status(is_paused, estimate))

@@ -214,7 +214,7 @@ impl Job for ScrubJob<'_> {
 
     async fn checkpoint(&mut self, progress: &Progress) -> Result<(), JobError> {
         let position = self.scrub.as_ref().map(Scrub::position);
-        self.state.unfinished = IndexPosition::new(position, progress);
+        self.state.unfinished = IndexPosition::new(position, progress.done());
         let scrubber = self.scrubber;
         scrubber.latest.lock().insert(self.set, self.state.clone());
         match scrubber.shared_checkpoint(self.set) {

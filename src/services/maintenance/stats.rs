@@ -1,22 +1,9 @@
 //! Maintenance counters for metrics and status reports.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::time::Duration;
 
-use parking_lot::Mutex;
 use store::ScanStats;
-
-/// How far the current round of a rebuild has come.
-#[derive(Debug, Clone, Copy)]
-pub struct RebuildProgress {
-    /// The record keys that are done.
-    pub done: u64,
-    /// Those of them that an earlier process did.
-    pub resumed_at: u64,
-    /// The time that the others took.
-    pub elapsed: Duration,
-}
 
 /// Maintenance counters since the process started.
 #[derive(Debug, Default)]
@@ -39,7 +26,6 @@ pub struct MaintenanceStats {
     unhealed: AtomicU64,
     heal_complete: AtomicBool,
     is_scan_awaited: AtomicBool,
-    rebuilds: Mutex<BTreeMap<u16, RebuildProgress>>,
 }
 
 impl MaintenanceStats {
@@ -98,16 +84,6 @@ impl MaintenanceStats {
     /// or a later partial scan if it visited more.
     pub fn last_scan_keys(&self) -> u64 {
         self.last_scan_keys.load(Ordering::Relaxed)
-    }
-
-    /// Returns the progress of this node's rebuild. During a change of width there can be two, and
-    /// this is the one that has done fewer keys.
-    pub fn rebuild_progress(&self) -> Option<RebuildProgress> {
-        self.rebuilds
-            .lock()
-            .values()
-            .copied()
-            .min_by_key(|rebuild| rebuild.done)
     }
 
     /// Returns how often all erasure sets have been scrubbed, by any nodes.
@@ -217,13 +193,5 @@ impl MaintenanceStats {
 
     pub(crate) fn record_scrub_end(&self) {
         self.scrubs.fetch_add(1, Ordering::Relaxed);
-    }
-
-    pub(crate) fn set_rebuild_progress(&self, namespace: u16, progress: Option<RebuildProgress>) {
-        let mut rebuilds = self.rebuilds.lock();
-        match progress {
-            Some(progress) => rebuilds.insert(namespace, progress),
-            None => rebuilds.remove(&namespace),
-        };
     }
 }

@@ -162,6 +162,7 @@ impl Job for ScanJob<'_> {
             );
         }
         self.checkpoint(progress).await?;
+        progress.set_finished();
         Ok(Step::Exit)
     }
 

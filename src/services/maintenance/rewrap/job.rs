@@ -235,9 +235,13 @@ impl Job for RewrapPass<'_> {
         // Before the first bucket, and after the last.
         let mismatch = self.check_nodes().await?;
         if mismatch.is_some() || self.buckets.is_empty() {
+            let is_finished = mismatch.is_none();
             self.rewrapper
                 .finish_job(self.spec.id, self.totals.clone(), mismatch)
                 .await?;
+            if is_finished {
+                progress.set_finished();
+            }
             return Ok(Step::Exit);
         }
         self.has_checked_nodes = true;

@@ -10,7 +10,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use store::{PartitionId, Store};
 
-use crate::runner::{JobError, Progress};
+use crate::runner::JobError;
 
 /// How far a pass over the drives' indexes has come. The default means that none is unfinished.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
@@ -21,9 +21,9 @@ pub(crate) struct IndexPosition {
 
 impl IndexPosition {
     /// `position` is `None` between passes.
-    pub(crate) fn new(position: Option<Vec<u8>>, progress: &Progress) -> Self {
-        match progress.done() {
-            done @ 1.. if position.is_some() => Self { position, done },
+    pub(crate) fn new(position: Option<Vec<u8>>, done: u64) -> Self {
+        match done {
+            1.. if position.is_some() => Self { position, done },
             _ => Self::default(),
         }
     }

@@ -23,7 +23,7 @@ pub enum Extent {
     /// No estimate is possible.
     #[default]
     Unknown,
-    /// This many items.
+    /// This many items, which were counted.
     Items(u64),
     /// The record keys of the slots that this node leases.
     LeasedKeys,
@@ -65,6 +65,7 @@ struct ProgressState {
     last_advance: Option<Instant>,
     is_retrying: bool,
     has_deferred_retry: bool,
+    is_finished: bool,
     last_error: Option<(Instant, String)>,
 }
 
@@ -116,6 +117,15 @@ impl Progress {
     /// Returns the number of items visited in the pass.
     pub fn done(&self) -> u64 {
         self.state.lock().done
+    }
+
+    /// Reports that the job has visited all of its items. Call it before [`Step::Exit`](super::Step).
+    pub fn set_finished(&self) {
+        self.state.lock().is_finished = true;
+    }
+
+    pub(super) fn is_finished(&self) -> bool {
+        self.state.lock().is_finished
     }
 
     /// Returns whether a pass has started and not finished.
@@ -220,18 +230,28 @@ impl Progress {
             ),
             None => (JobState::Idle, 0.0),
         };
+        let has_work = current.pass.is_some() || current.waiting_for.is_some() || is_retrying;
+        let is_finished = current.is_finished && !has_work;
+        let total = match current.extent {
+            _ if is_finished => Some(current.done),
+            Extent::Items(items) => Some(items),
+            _ => estimate(&current.extent),
+        };
         // An estimate that the pass has exceeded would show it as finished.
-        let total = estimate(&current.extent).filter(|total| *total >= current.done);
+        let total = total.filter(|total| *total >= current.done);
+        let is_counted = is_finished || matches!(current.extent, Extent::Items(_));
         let remaining = total
             .filter(|_| rate > 0.0)
             .map(|total| total - current.done);
         JobStatus {
             target: self.target.clone(),
             state,
-            has_work: current.pass.is_some() || current.waiting_for.is_some() || is_retrying,
+            has_work,
             waiting_for: current.waiting_for.map(str::to_owned),
             done: current.done,
             total,
+            is_total_exact: is_counted && total.is_some(),
+            is_finished,
             rate,
             eta_seconds: remaining.map(|items| (items as f64 / rate).ceil() as u64),
             stalled_seconds: current

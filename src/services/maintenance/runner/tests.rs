@@ -287,6 +287,32 @@ async fn failed_step_is_reported_and_retried() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn only_a_job_that_reached_its_end_is_finished_until_another_starts() {
+    let fixture = Fixture::new();
+    let kind = JobKind::Heal;
+    let start = |target| {
+        let job = fixture.runner.register(kind, target);
+        job.progress.start_pass();
+        job.progress.advance(7);
+        job
+    };
+    let shown = || {
+        let jobs = fixture.status(kind).jobs.into_iter();
+        Vec::from_iter(jobs.map(|job| (job.total, job.is_total_exact, job.is_finished)))
+    };
+    let (estimated, finished) = ((Some(1_000), false, false), (Some(7), true, true));
+    let [_scan, purge, rebuild] = ["", "purge", "rebuild"].map(start);
+    rebuild.progress.set(7, Extent::Items(9));
+    assert_eq!(shown(), [estimated, estimated, (Some(9), true, false)]);
+    rebuild.progress.set_finished();
+    drop(rebuild);
+    drop(purge);
+    assert_eq!(shown(), [estimated, finished]);
+    drop(start("stopped"));
+    assert_eq!(shown(), [estimated]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn tracked_work_is_listed_while_it_lasts_and_takes_no_budget() {
     let fixture = Fixture::new();
     let is_listed = || {

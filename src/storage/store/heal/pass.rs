@@ -251,6 +251,16 @@ impl KeyPass {
         &self.position
     }
 
+    /// Returns the number of keys that wait to be healed.
+    pub(super) fn pending_len(&self) -> usize {
+        self.pending.len()
+    }
+
+    /// Returns whether the last batch has been read.
+    pub(super) fn is_read(&self) -> bool {
+        self.is_read
+    }
+
     /// Returns whether the next step starts to read a batch.
     pub(super) fn is_between_batches(&self) -> bool {
         self.pending.is_empty() && self.reader.is_none() && !self.is_read

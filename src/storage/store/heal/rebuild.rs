@@ -153,6 +153,16 @@ impl Rebuild {
         self.stats
     }
 
+    /// Returns the number of keys that are known to need healing in this round.
+    pub fn pending_keys(&self) -> u64 {
+        self.pass.pending_len() as u64
+    }
+
+    /// Returns whether this round has no work left but its [pending keys](Self::pending_keys).
+    pub fn has_compared_all(&self) -> bool {
+        self.pass.is_read()
+    }
+
     /// Returns an opaque position from which a later rebuild can continue.
     pub fn position(&self) -> Vec<u8> {
         self.pass.position().encode()

@@ -157,8 +157,14 @@ impl HealArgs {
                 drive.state.as_str()
             };
             healing += usize::from(state == "healing");
+            let progress = drive.heal_info.as_ref().map_or_else(String::new, |info| {
+                format!(
+                    ", {} of ~{} keys",
+                    info.items_healed, info.objects_total_count
+                )
+            });
             if state != "ok" || self.verbose || self.all_drives {
-                lines.push(format!("{}: {state}", drive.endpoint));
+                lines.push(format!("{}: {state}{progress}", drive.endpoint));
             }
         }
         lines.push(format!("{healing} drives are being healed."));
