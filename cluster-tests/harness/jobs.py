@@ -27,14 +27,24 @@ class Job:
         admin_request(self.server, "POST", "jobs", json.dumps({"action": action, "job": self.kind, **fields}).encode())
 
     def list(self):
-        """Returns the jobs of all nodes, each with its node and that node's counters."""
+        """Returns the jobs of all nodes, each with its node and, if it has controls, that node's counters."""
+        listing = admin_request(self.server, "GET", "jobs")
         return [
             {**job, **group["counters"], "node": node}
-            for node, groups in admin_request(self.server, "GET", "jobs")["nodes"].items()
+            for node, groups in listing["nodes"].items()
             for group in groups
             for job in group["jobs"]
             if group["kind"] == self.kind
-        ]
+        ] + [job | job["status"] for job in listing.get("operations", []) if job["kind"] == self.kind]
+
+    def find(self, target):
+        """Returns the job with this target, or an empty dictionary."""
+        return next((job for job in self.list() if job["target"] == target), {})
+
+    def wait_finished(self, target=""):
+        """Waits until the job with this target has finished, and returns its status."""
+        wait_until(f"{self.kind} has finished", lambda: self.find(target).get("isFinished"), JOB_SECONDS)
+        return self.find(target)
 
     def status(self):
         """Returns the job that has come furthest."""

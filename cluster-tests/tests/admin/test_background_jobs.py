@@ -5,14 +5,16 @@ import re
 
 import pytest
 
-from harness import Server, layout, wait_until
+from harness import SECRET, Server, layout, wait_until
 from harness.admin_api import admin_request
 from harness.advisor import wait_for_findings
+from harness.cluster.lab import Lab
 from harness.healing import PUBLIC_METRICS, run_census, wait_healed, wipe_drive
+from harness.iam import new_policy, new_user
 from harness.jobs import ITEMS, JOB_SECONDS, Job, create_items
 from harness.key_rotation import finish_rewrap, json_request, restart, static_keys
 from harness.lifecycle import PAST, put_rules, rule, upload_keys
-from harness.replication import add_rule, site_client, wait_idle
+from harness.replication import Sites, add_rule, site_client, wait_idle
 from harness.s3 import list_keys, versioned_bucket
 from harness.scrub import SCRUB_ENV
 
@@ -50,6 +52,28 @@ def test_rebuild_resumes_and_verifies_all_keys_before_the_drive_counts():
         assert job.status()["items"] > ITEMS and job.status()["items"] % ITEMS == remaining
         server.stop()
         run_census(server)
+
+
+def test_rebuild_has_one_total_everywhere_and_finishes_with_it():
+    with Server(variables=PUBLIC_METRICS) as server:
+        job, _ = prepare(server, "heal")
+        client = site_client(server)
+        server.stop()
+        wipe_drive(server.drives[0])
+        server.start()
+        wait_until("the estimate is the key count", lambda: job.find("rebuild").get("total") == ITEMS, JOB_SECONDS)
+        assert f"0 of ~{ITEMS}" in client("admin", "jobs", "site")
+
+        job.pause_midway([server])
+        done = job.find("rebuild")["done"]
+        assert f"{done} of {ITEMS} " in client("admin", "jobs", "site")
+        assert f"healing, {done} of ~{ITEMS} keys" in client.run("admin", "heal", "site")[1].decode()
+        assert server.metric("sarsen_heal_scan_objects_expected") == ITEMS
+
+        job.control("speed", percent=100)
+        job.control("resume")
+        assert job.wait_finished("rebuild")["done"] == ITEMS
+        assert re.search(rf"(?m)^heal .* finished: {ITEMS} .* rebuild", client("admin", "jobs", "site"))
 
 
 def test_scrub_resumes():
@@ -116,9 +140,58 @@ def test_change_of_width_resumes():
     with Server(groups=(2, 2), variables=PUBLIC_METRICS) as server:
         job, bucket = prepare(server, "relocation")
         layout.apply(server, "--width", 4)
+        plan = Job(server, "layout").status()
+        assert (plan["state"], plan["total"], plan["unit"]) == ("waiting", 1024, "slots")
         crash_midway(job)
         layout.wait_until_settled(server)
+        assert Job(server, "layout").wait_finished("width 4")["done"] == 1024
         assert len(list_keys(server.client(), bucket)) == ITEMS
+
+
+def test_rotation_and_first_copy_are_listed_only_for_those_who_may_read_their_status():
+    with Server(1) as server, Server(1) as standby:
+        sites = Sites(a=server, b=standby)
+        job, _ = prepare(server, "replication-scan")
+        assert admin_request(server, "GET", "jobs")["operations"] == []
+        assert sites.run("admin", "node-ca", "rotate", "a")[0] == 0
+        assert Job(server, "ca-rotation").wait_finished("generation 1")["done"] == 3
+
+        sites.add_standby("a", "b")
+        copy = Job(server, "standby-copy")
+        assert copy.status()["hasWork"]
+        job.control("resume")
+        assert copy.wait_finished(copy.status()["target"])["done"] == 1
+        assert "finished: 1 buckets" in sites("admin", "jobs", "a")
+
+        for actions, kinds in ([], []), (["admin:ServerInfo"], ["ca-rotation", "standby-copy"]):
+            user, _ = new_user(server, new_policy(server, {"Effect": "Allow", "Action": ["admin:Heal", *actions]}))
+            listing = admin_request(server, "GET", "jobs", user=user, secret=SECRET)
+            assert [operation["kind"] for operation in listing["operations"]] == kinds
+
+
+@pytest.mark.slow
+def test_rolling_restart_is_a_job():
+    with Lab(nodes=4, drives=1) as lab:
+        first = lab.start().nodes[0]
+        lab.wait_healed()
+        code, _, errors = site_client(first).run("admin", "service", "restart", "--wait", "site", seconds=300)
+        assert code == 0, errors
+        restart_job = Job(first, "restart").wait_finished()
+        assert (restart_job["done"], restart_job["unit"]) == (4, "nodes")
+
+
+@pytest.mark.parametrize(
+    ("action", "kind", "command"),
+    [
+        ("pause", "update", "admin update pause"),
+        ("resume", "ca-rotation", "admin node-ca status"),
+        ("pause", "layout", "admin layout cancel"),
+        ("cancel", "bulk", "job cancel"),
+        ("cancel", "scrub", "admin jobs pause"),
+    ],
+)
+def test_control_that_does_not_apply_names_the_right_command(server, action, kind, command):
+    site_client(server).assert_fails(f"`sarsen {command}", "admin", "jobs", action, "site", kind)
 
 
 def test_commands_control_jobs(server):

@@ -11,7 +11,7 @@ from harness.admin_api import admin_request
 from harness.bulk import BulkApi, job_request, mark_time, paused
 from harness.cluster.lab import Lab
 from harness.iam import admin, new_policy, new_service_account, new_user, policy, statement
-from harness.jobs import ITEMS, Job, create_items
+from harness.jobs import ITEMS, JOB_SECONDS, Job, create_items
 from harness.multipart import complete_upload, create_upload, upload_parts
 from harness.replication import site_client
 from harness.s3 import get_tags, list_keys, put, set_versioning, versioned_bucket

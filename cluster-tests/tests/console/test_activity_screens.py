@@ -7,9 +7,12 @@ import zipfile
 import pytest
 from playwright.sync_api import expect
 
-from harness import KIB, USER, wait_until
+from harness import KIB, USER, Server, wait_until
 from harness.admin_api import admin_request
-from harness.jobs import Job, create_items
+from harness.cli import ALIAS, client
+from harness.gateway import with_console
+from harness.healing import wipe_drive
+from harness.jobs import ITEMS, JOB_SECONDS, Job, create_items
 from harness.tenants import Tenant
 
 
@@ -105,3 +108,29 @@ def test_a_background_job_is_watched_throttled_and_paused(server, console):
     Job(server, "manual-heal").control("speed")
     console.click("Resume manual-heal")
     expect(row).to_contain_text("Idle")
+
+
+def test_a_rebuild_keeps_its_total_and_is_shown_as_finished_beside_a_rotation(open_console):
+    with with_console(Server()) as server:
+        create_items(server.client().put_object, server.bucket(), Body=b"data")
+        job = Job(server, "heal")
+        job.control("pause")
+        server.stop()
+        wipe_drive(server.drives[0])
+        server.start()
+        wait_until("the keys are counted", lambda: job.find("rebuild").get("total") == ITEMS, JOB_SECONDS)
+        console = open_console(server.console_url).sign_in()
+        console.goto("/activity/background")
+        expect(console.row("rebuild")).to_contain_text(f"0 of about {ITEMS}")
+        console.goto("/cluster/heal")
+        console.expect_text(f"0 of about {ITEMS} keys")
+
+        job.control("resume")
+        job.wait_finished("rebuild")
+        console.expect_text(f"Finished: {ITEMS} keys")
+        assert client(server).run("admin", "node-ca", "rotate", ALIAS)[0] == 0
+        Job(server, "ca-rotation").wait_finished("generation 1")
+        console.goto("/activity/background")
+        expect(console.row("rebuild")).to_contain_text(f"Finished: {ITEMS}")
+        expect(console.row("ca-rotation")).to_contain_text("Finished: 3 phases")
+        expect(console.row("ca-rotation").get_by_role("button")).to_have_count(0)

@@ -52,6 +52,8 @@ def wait_complete(mc, generation):
         return now["generation"] == generation and {node.get("phase") for node in now["nodes"]} == {"complete"}
 
     wait_until(f"all nodes have generation {generation}", is_complete, 90)
+    operations = mc.records("admin", "jobs", "ls", "mycluster1")[0]["operations"]
+    assert [job["status"]["isFinished"] for job in operations if job["kind"] == "secret-rotation"] == [True]
 
 
 def findings(node, password):

@@ -17,10 +17,30 @@ pub struct JobList {
     pub controls: JobControls,
     /// The budget in effect.
     pub budget_percent: u32,
-    /// The jobs of each node, by its address.
+    /// The jobs of each node, by its address. Only kinds with controls, which all clients know.
     pub nodes: BTreeMap<String, Vec<KindStatus>>,
     /// The nodes that did not respond, with the reason.
     pub unreachable: BTreeMap<String, String>,
+    /// The running or last job of the other kinds, if the caller may read that kind's own status.
+    #[serde(default)]
+    pub operations: Vec<Operation>,
+}
+
+/// A job that has its own commands instead of controls.
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
+pub struct Operation {
+    /// The kind.
+    pub kind: JobKind,
+    /// The address of its node, or empty for a job of the whole deployment.
+    pub node: String,
+    /// What its items are, in the plural. Empty for keys and versions.
+    pub unit: String,
+    /// What delays it, or how it has ended. May be empty.
+    pub detail: String,
+    /// Its state and progress. The rate is 0 if it is not measured.
+    pub status: JobStatus,
 }
 
 /// The jobs of one kind on one node.
@@ -34,8 +54,8 @@ pub struct KindStatus {
     pub speed_percent: f64,
     /// Totals since the process started.
     pub counters: JobCounters,
-    /// The jobs, failing ones first, and one that has finished since the last of them started.
-    /// Without any, the last one that ended, or an idle entry.
+    /// The jobs, failing ones first, and the last one that finished. Without any, the last one
+    /// that ended, or an idle entry.
     pub jobs: Vec<JobStatus>,
     /// The number of further jobs, which are not listed.
     pub omitted: usize,

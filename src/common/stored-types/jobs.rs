@@ -8,10 +8,13 @@ use serde::{Deserialize, Serialize};
 
 /// The budget that lets a node run one step at a time, on average.
 const DEFAULT_BUDGET_PERCENT: u32 = 100;
-/// The budget that lets all jobs run continuously. The import is outside it.
-const BUDGET_PERCENT_MAX: u32 = 100 * (JobKind::ALL.len() as u32 - 1);
+/// The number of kinds that have controls. They are declared first.
+const CONTROLLED_KINDS: u32 = JobKind::Import as u32;
+/// The budget that lets all of them run continuously.
+const BUDGET_PERCENT_MAX: u32 = 100 * CONTROLLED_KINDS;
 
-/// A type of background work. Controls apply to all jobs of a kind.
+/// A type of background work. Controls apply to all jobs of a kind. The kinds from `import` on have
+/// none, and are never stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(rename_all = "kebab-case")]
@@ -38,13 +41,27 @@ pub enum JobKind {
     Bulk,
     /// Changes the parity of stored versions.
     Parity,
-    /// Imports and frees MinIO's drives. It has no controls, and is listed only while it has work.
+    /// Imports and frees MinIO's drives. It is listed only while it has work.
     Import,
+    /// A layout plan or change of width as a whole.
+    Layout,
+    /// A rolling update or rollback.
+    Update,
+    /// A rolling restart.
+    Restart,
+    /// Takes a node out of service.
+    NodeDrain,
+    /// Replaces the cluster secret.
+    SecretRotation,
+    /// Replaces the node CA.
+    CaRotation,
+    /// Copies the existing versions of all buckets to the standby.
+    StandbyCopy,
 }
 
 impl JobKind {
     /// All kinds, in the order of their declaration.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 19] = [
         Self::Heal,
         Self::HealQueue,
         Self::ManualHeal,
@@ -57,11 +74,50 @@ impl JobKind {
         Self::Bulk,
         Self::Parity,
         Self::Import,
+        Self::Layout,
+        Self::Update,
+        Self::Restart,
+        Self::NodeDrain,
+        Self::SecretRotation,
+        Self::CaRotation,
+        Self::StandbyCopy,
     ];
 
     /// Returns whether the kind can be paused or slowed, and shares the budget.
     pub fn has_controls(self) -> bool {
-        self != Self::Import
+        (self as u32) < CONTROLLED_KINDS
+    }
+
+    /// Returns the commands that control jobs of this kind, as advice for one that does not.
+    pub fn control_advice(self) -> &'static str {
+        match self {
+            Self::Heal
+            | Self::Scrub
+            | Self::Lifecycle
+            | Self::UploadExpiry
+            | Self::ReplicationScan
+            | Self::Parity => "Hold it with `sarsen admin jobs pause`.",
+            Self::HealQueue => "Slow it with `sarsen admin jobs speed`.",
+            Self::ManualHeal => "Stop a heal with `sarsen admin heal --force-stop`.",
+            Self::Rewrap => "Cancel a job with `sarsen batch cancel`.",
+            Self::Relocation => "Cancel the plan with `sarsen admin layout cancel`.",
+            Self::Bulk => "Cancel a job with `sarsen job cancel`.",
+            Self::Import => "Follow it with `sarsen admin import status`.",
+            Self::Layout => {
+                "Pause or slow the job relocation, or cancel the plan with `sarsen admin layout \
+                 cancel`."
+            }
+            Self::Update | Self::Restart => {
+                "Use `sarsen admin update pause`, `resume` or `cancel`."
+            }
+            Self::NodeDrain => "Return the node to service with `sarsen admin node undrain`.",
+            Self::SecretRotation => "Follow it with `sarsen admin secret status`.",
+            Self::CaRotation => "Follow it with `sarsen admin node-ca status`.",
+            Self::StandbyCopy => {
+                "Pause or slow the job replication-scan, or end the copy with `sarsen standby \
+                 remove`."
+            }
+        }
     }
 
     /// Returns the name in documents, commands, logs and metrics.
@@ -79,6 +135,13 @@ impl JobKind {
             Self::Bulk => "bulk",
             Self::Parity => "parity",
             Self::Import => "import",
+            Self::Layout => "layout",
+            Self::Update => "update",
+            Self::Restart => "restart",
+            Self::NodeDrain => "node-drain",
+            Self::SecretRotation => "secret-rotation",
+            Self::CaRotation => "ca-rotation",
+            Self::StandbyCopy => "standby-copy",
         }
     }
 }
@@ -183,14 +246,15 @@ impl ControlChange {
                 job: JobKind::HealQueue,
             } => Err(
                 "heal-queue cannot be paused, because it completes recent writes that missed a \
-                 drive. Lower its speed instead."
+                 drive. Slow it with `sarsen admin jobs speed`."
                     .to_owned(),
             ),
             // This also keeps the kind out of the Raft log.
             Self::Pause { job } | Self::Resume { job } | Self::Speed { job, .. }
                 if !job.has_controls() =>
             {
-                Err(format!("{job} cannot be paused or slowed."))
+                let advice = job.control_advice();
+                Err(format!("`admin jobs` does not control {job}. {advice}"))
             }
             Self::Pause { .. } | Self::Resume { .. } => Ok(()),
             Self::Speed { percent, .. } => check_range("speed", percent, 100),
@@ -213,10 +277,17 @@ mod tests {
     }
 
     #[test]
-    fn import_rejects_every_control() {
-        let (job, percent) = (JobKind::Import, None);
-        assert!(ControlChange::Pause { job }.validate().is_err());
-        assert!(ControlChange::Resume { job }.validate().is_err());
-        assert!(ControlChange::Speed { job, percent }.validate().is_err());
+    fn kinds_that_level_9_lacks_reject_every_control_and_name_a_command() {
+        let (older, newer) = JobKind::ALL.split_at(11);
+        assert!(older.iter().all(|kind| kind.has_controls()));
+        for &job in newer {
+            for change in [
+                ControlChange::Pause { job },
+                ControlChange::Resume { job },
+                ControlChange::Speed { job, percent: None },
+            ] {
+                assert!(change.validate().unwrap_err().contains("`sarsen "), "{job}");
+            }
+        }
     }
 }

@@ -1,5 +1,7 @@
 //! `admin jobs`: the status and controls of background jobs.
 
+mod operations;
+
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -7,6 +9,7 @@ use admin_types::jobs::{JobList, KindStatus};
 use admin_types::routes;
 use admin_types::routes::parameters::invalid_argument;
 use cluster_state::{Command, JobsChange};
+use futures_util::future::join;
 use s3_types::S3Error;
 use server_node::local_node::LocalNode;
 
@@ -24,14 +27,18 @@ impl Handler for routes::ListJobs {
             controls,
             nodes: BTreeMap::new(),
             unreachable: BTreeMap::new(),
+            operations: Vec::new(),
         };
-
-        for (address, report) in ctx.admin.ask_all::<Self>((), PEER_TIMEOUT).await {
+        let reports = ctx.admin.ask_all::<Self>((), PEER_TIMEOUT);
+        let (reports, operations) = join(reports, operations::list(ctx)).await;
+        for (address, report) in reports {
             match report {
                 Ok(kinds) => drop(list.nodes.insert(address, kinds)),
                 Err(reason) => drop(list.unreachable.insert(address, reason)),
             }
         }
+        list.operations = operations::take_imports(&mut list.nodes, ctx);
+        list.operations.extend(operations);
         Ok(list)
     }
 }

@@ -76,7 +76,7 @@ impl Handler for routes::RotateSecret {
                 "This root password was used before, so a holder of the old cluster secret has it. Choose a new one.",
             ));
         }
-        let reports = collect_reports(admin).await;
+        let reports = collect_reports(admin, PEER_TIMEOUT).await;
         let history = next_history(admin, state, &reports, request.cluster_secret.as_deref())?;
         let random = || KeyMaterial::generate().map_err(|_| ErrorCode::InternalError);
         let command = Command::RotateSecret(Box::new(SecretRotation {
@@ -240,9 +240,9 @@ impl NodeHandler for routes::GetSecretStatus {
     }
 }
 
-async fn collect_reports(admin: &ClusterAdmin) -> Reports {
+async fn collect_reports(admin: &ClusterAdmin, timeout: Duration) -> Reports {
     let mut reports = admin
-        .ask_each::<routes::GetSecretStatus>(admin.live_node_ids(), (), PEER_TIMEOUT)
+        .ask_each::<routes::GetSecretStatus>(admin.live_node_ids(), (), timeout)
         .await;
     // Gossip still lists a node that has just been removed, which must not get the new secret.
     let (own, members) = (admin.node.topology.node_id, admin.node.topology.nodes());
@@ -270,36 +270,39 @@ fn phase_of(report: &Result<SecretReport, String>, state: &State) -> SecretPhase
 }
 
 impl Handler for routes::GetSecretStatus {
-    /// Reports which nodes have the secret of the cluster state.
     async fn handle(self, ctx: &AdminContext) -> Result<SecretStatus, S3Error> {
-        let admin = &ctx.admin;
-        let reports = collect_reports(admin).await;
-        let state = admin.node.cluster_state.view();
-        let describe = |(node, address)| {
-            // Below level 10 there is no rotation, and a node may lack this operation.
-            let may_rotate = state.format_level >= FormatLevel::V10;
-            let report = reports.get(&node).filter(|it| it.is_ok() || may_rotate);
-            NodeSecret {
-                address,
-                phase: report.map(|report| phase_of(report, &state)),
-                is_configured: matches!(report, Some(Ok(report)) if report.is_configured),
-            }
-        };
-        let nodes = Vec::from_iter(admin.addresses().into_iter().map(describe));
-        let any_node_is = |phase| nodes.iter().any(|node| node.phase == Some(phase));
-        let phase = if state.secret.has_older_credentials || any_node_is(SecretPhase::Unfinished) {
-            SecretPhase::Unfinished
-        } else if any_node_is(SecretPhase::Rotating) {
-            SecretPhase::Rotating
-        } else {
-            SecretPhase::Complete
-        };
-        Ok(SecretStatus {
-            generation: state.secret.generation,
-            phase,
-            nodes,
-            departed_nodes: departed_nodes(admin, &state),
-        })
+        Ok(secret_status(&ctx.admin, PEER_TIMEOUT).await)
+    }
+}
+
+/// Reports which nodes have the secret of the cluster state. `timeout` applies to each peer.
+pub(crate) async fn secret_status(admin: &ClusterAdmin, timeout: Duration) -> SecretStatus {
+    let reports = collect_reports(admin, timeout).await;
+    let state = admin.node.cluster_state.view();
+    let describe = |(node, address)| {
+        // Below level 10 there is no rotation, and a node may lack this operation.
+        let may_rotate = state.format_level >= FormatLevel::V10;
+        let report = reports.get(&node).filter(|it| it.is_ok() || may_rotate);
+        NodeSecret {
+            address,
+            phase: report.map(|report| phase_of(report, &state)),
+            is_configured: matches!(report, Some(Ok(report)) if report.is_configured),
+        }
+    };
+    let nodes = Vec::from_iter(admin.addresses().into_iter().map(describe));
+    let any_node_is = |phase| nodes.iter().any(|node| node.phase == Some(phase));
+    let phase = if state.secret.has_older_credentials || any_node_is(SecretPhase::Unfinished) {
+        SecretPhase::Unfinished
+    } else if any_node_is(SecretPhase::Rotating) {
+        SecretPhase::Rotating
+    } else {
+        SecretPhase::Complete
+    };
+    SecretStatus {
+        generation: state.secret.generation,
+        phase,
+        nodes,
+        departed_nodes: departed_nodes(admin, &state),
     }
 }
 

@@ -6,7 +6,6 @@ use metrics_page::{Labels, Page, Scope, labels};
 use node_drives::drive_handle::{DriveHandle, is_online};
 use node_drives::sharing::{SpaceShare, space_shares};
 use node_drives::status::drive_report;
-use node_drives::topology::Topology;
 
 use crate::local_node::LocalNode;
 

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use cluster_state::ClusterState;
-use drive::{Drive, LocalDrive};
+use drive::LocalDrive;
 use futures_util::future::{BoxFuture, join_all, select};
 use maintenance::{MaintenanceStats, awaits_purge};
 use node_drives::activation::{activate, readmit, rebuild_target};

@@ -92,7 +92,7 @@ struct JobGroup {
     working: Arc<()>,
     counters: Arc<Mutex<JobCounters>>,
     jobs: Mutex<Vec<Arc<Progress>>>,
-    /// A job that has ended since the last one started: the last to finish, or else to stop.
+    /// It is cleared when a job with the same target starts.
     last_ended: Mutex<Arc<Progress>>,
 }
 
@@ -117,7 +117,8 @@ impl Drop for ListedJob<'_> {
         self.progress.finish_pass();
         let mut jobs = self.group.jobs.lock();
         let mut last_ended = self.group.last_ended.lock();
-        if self.progress.is_finished() || !last_ended.is_finished() {
+        // The purge of a new drive, for example, must not hide that its rebuild has finished.
+        if self.progress.has_outcome() || !last_ended.is_finished() {
             *last_ended = Arc::clone(&self.progress);
         }
         jobs.retain(|job| !Arc::ptr_eq(job, &self.progress));
@@ -150,7 +151,10 @@ impl JobRunner {
         let group = self.group(kind);
         let progress = Arc::new(Progress::new(target, &group.counters));
         group.jobs.lock().push(Arc::clone(&progress));
-        *group.last_ended.lock() = Arc::default();
+        let mut last_ended = group.last_ended.lock();
+        if last_ended.target == target {
+            *last_ended = Arc::default();
+        }
         ListedJob { group, progress }
     }
 

@@ -476,7 +476,8 @@ routes! { $
         DeleteDamage {
             bucket: Unchecked, key: Unchecked, version "versionId": Option<String>, force: bool
         } = POST "damage/delete" AnyOf ["Heal"], Empty => Json<damage::DamageEntry>;
-        /// Lists the background jobs of all nodes.
+        /// Lists the background jobs of all nodes. Each of the `operations` also needs the
+        /// permission for its own status.
         ListJobs: OnNodes = GET "jobs" AnyOf ["Heal"],
             Empty => Json<jobs::JobList>, WithoutQuorum, DuringImport;
         /// Pauses, resumes or throttles background jobs.

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use cluster_state::FormatLevel;
 use health::NodeRisk;
 use release::{Bundle, HEADER_LEN_MAX, VERSION};
-use rollout::{Goal, Observation, ObservedNode, Phase, Rollout, Status};
+use rollout::{Goal, Observation, ObservedNode, Phase, Rollout, RolloutState, Status};
 use s3_types::iso8601;
 use server_host::certs::trust::client_config;
 use tokio::time::{Instant, timeout};
@@ -64,6 +64,13 @@ impl Updater {
             }),
             nodes: observation.nodes.iter().map(describe_node).collect(),
         }
+    }
+
+    /// Returns what the current rollout is waiting for, or why it has halted.
+    pub(crate) async fn explain(&self, state: &RolloutState) -> String {
+        let observation = self.observe(state).await;
+        let rollout = state.current.as_ref();
+        rollout.map_or_else(String::new, |rollout| describe(rollout, &observation))
     }
 
     /// Returns the version at the configured release URL, if it is signed and newer than this one.

@@ -128,6 +128,12 @@ impl Progress {
         self.state.lock().is_finished
     }
 
+    /// Returns whether the job has finished, or has an error to show.
+    pub(super) fn has_outcome(&self) -> bool {
+        let state = self.state.lock();
+        state.is_finished || state.last_error.is_some()
+    }
+
     /// Returns whether a pass has started and not finished.
     pub fn is_in_pass(&self) -> bool {
         self.state.lock().pass.is_some()

@@ -287,7 +287,7 @@ async fn failed_step_is_reported_and_retried() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn only_a_job_that_reached_its_end_is_finished_until_another_starts() {
+async fn only_a_job_that_reached_its_end_is_finished_until_it_starts_again() {
     let fixture = Fixture::new();
     let kind = JobKind::Heal;
     let start = |target| {
@@ -308,7 +308,7 @@ async fn only_a_job_that_reached_its_end_is_finished_until_another_starts() {
     drop(rebuild);
     drop(purge);
     assert_eq!(shown(), [estimated, finished]);
-    drop(start("stopped"));
+    drop(start("rebuild"));
     assert_eq!(shown(), [estimated]);
 }
 

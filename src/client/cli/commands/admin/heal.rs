@@ -157,12 +157,13 @@ impl HealArgs {
                 drive.state.as_str()
             };
             healing += usize::from(state == "healing");
-            let progress = drive.heal_info.as_ref().map_or_else(String::new, |info| {
-                format!(
-                    ", {} of ~{} keys",
-                    info.items_healed, info.objects_total_count
-                )
-            });
+            let progress = match &drive.heal_info {
+                Some(info) if info.objects_total_count > 0 => {
+                    let (done, total) = (info.items_healed, info.objects_total_count);
+                    format!(", {done} of ~{total} keys")
+                }
+                _ => String::new(),
+            };
             if state != "ok" || self.verbose || self.all_drives {
                 lines.push(format!("{}: {state}{progress}", drive.endpoint));
             }

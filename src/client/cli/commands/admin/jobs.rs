@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use admin_types::jobs::{ControlChange, JobKind, JobList, JobState, JobStatus, KindStatus};
+use admin_types::jobs::{ControlChange, JobKind, JobList, JobState, JobStatus};
 use admin_types::routes::{ControlJobs, ListJobs};
 use clap::{Args, Subcommand};
 use s3_client::S3Client;
@@ -36,6 +36,9 @@ enum JobsCommand {
     Pause(Selection),
     /// Resume a paused job.
     Resume(Selection),
+    /// Name the command that cancels a job.
+    #[command(hide = true)]
+    Cancel(Selection),
     /// Set the percentage of time that a job may work.
     Speed {
         #[command(flatten)]
@@ -90,6 +93,11 @@ impl JobsArgs {
                 ControlChange::Resume { job },
                 format!("Resumed {job}."),
             ),
+            Some(JobsCommand::Cancel(Selection { job, .. })) => {
+                let advice = job.control_advice();
+                let message = format!("`admin jobs` does not cancel {job}. {advice}");
+                return Err(Error::Usage(message));
+            }
             Some(JobsCommand::Speed { selection, percent }) => {
                 let Selection { alias, job } = selection;
                 (
@@ -132,7 +140,7 @@ async fn list(session: &Session, alias: &str) -> Result<(), Error> {
     session.output.print(json!(list), format_list(&list))
 }
 
-/// Lists the jobs by kind. A kind that has no work on any node gets a single row.
+/// Lists the jobs by kind. A kind without a running or finished job on any node gets one row.
 fn format_list(list: &JobList) -> String {
     let mut rows = Vec::new();
     let mut notes = vec![format!("Budget: {}% per node", list.budget_percent)];
@@ -141,29 +149,18 @@ fn format_list(list: &JobList) -> String {
         let mut idle_row = None;
         for (node, kinds) in &list.nodes {
             for group in kinds.iter().filter(|group| group.kind == kind) {
+                let speed = format!("{:.0}%", group.speed_percent);
                 for job in &group.jobs {
-                    if job.has_work {
-                        rows.push(format_row(node, group, job));
+                    if job.has_work || job.is_finished {
+                        rows.push(format_row(kind, node, &speed, job, ""));
                     } else {
-                        idle_row = Some(format_row(
-                            "-",
-                            group,
-                            &JobStatus {
-                                state: job.state,
-                                ..JobStatus::default()
-                            },
-                        ));
+                        let idle = JobStatus {
+                            state: job.state,
+                            ..JobStatus::default()
+                        };
+                        idle_row = Some(format_row(kind, "", &speed, &idle, ""));
                     }
-                    if let Some(reason) = &job.waiting_for {
-                        notes.push(format!("{kind} on {node} is waiting for {reason}."));
-                    }
-                    if let Some(error) = &job.last_error {
-                        let age = format_duration(Duration::from_secs(error.age_seconds));
-                        notes.push(format!(
-                            "Last error of {kind} on {node}, {age} ago: {}",
-                            one_line(&error.message)
-                        ));
-                    }
+                    add_notes(&mut notes, &format!("{kind} on {node}"), job);
                 }
                 if group.omitted > 0 {
                     notes.push(format!("{node} has {} more {kind} jobs.", group.omitted));
@@ -172,6 +169,14 @@ fn format_list(list: &JobList) -> String {
         }
         if rows.len() == first_row {
             rows.extend(idle_row);
+        }
+    }
+    for operation in &list.operations {
+        let (kind, job) = (operation.kind, &operation.status);
+        rows.push(format_row(kind, &operation.node, "", job, &operation.unit));
+        add_notes(&mut notes, kind.name(), job);
+        if !operation.detail.is_empty() {
+            notes.push(format!("{kind}: {}", one_line(&operation.detail)));
         }
     }
     for (node, reason) in &list.unreachable {
@@ -183,26 +188,67 @@ fn format_list(list: &JobList) -> String {
     format!("{}\n\n{}", format_table(heading, rows), notes.join("\n"))
 }
 
-fn format_row(node: &str, group: &KindStatus, job: &JobStatus) -> [String; 8] {
-    let progress = job.has_work.then(|| match job.total {
-        Some(total) => format!("{} of ~{total}", job.done),
-        None => job.done.to_string(),
-    });
-    let rate = (job.state == JobState::Running).then(|| format!("{:.1}/s", job.rate));
+fn add_notes(notes: &mut Vec<String>, name: &str, job: &JobStatus) {
+    if let Some(reason) = &job.waiting_for {
+        notes.push(format!("{name} is waiting for {reason}."));
+    }
+    if let Some(error) = &job.last_error {
+        let age = format_duration(Duration::from_secs(error.age_seconds));
+        let message = one_line(&error.message);
+        notes.push(format!("Last error of {name}, {age} ago: {message}"));
+    }
+}
+
+fn format_row(kind: JobKind, node: &str, speed: &str, job: &JobStatus, unit: &str) -> [String; 8] {
+    let rate =
+        (job.state == JobState::Running && job.rate > 0.0).then(|| format!("{:.1}/s", job.rate));
     let eta = job
         .eta_seconds
         .map(Duration::from_secs)
         .map(format_duration);
-    let [progress, rate, eta] =
-        [progress, rate, eta].map(|cell| cell.unwrap_or_else(|| "-".to_owned()));
+    let or_dash = |cell: &str| if cell.is_empty() { "-" } else { cell }.to_owned();
     [
-        group.kind.to_string(),
-        node.to_owned(),
+        kind.to_string(),
+        or_dash(node),
         job.state.name().to_owned(),
-        format!("{:.0}%", group.speed_percent),
-        progress,
-        rate,
-        eta,
+        or_dash(speed),
+        or_dash(&format_progress(job, unit)),
+        or_dash(&rate.unwrap_or_default()),
+        or_dash(&eta.unwrap_or_default()),
         job.target.clone(),
     ]
+}
+
+/// Returns an empty string for a job that has no work and has not finished.
+fn format_progress(job: &JobStatus, unit: &str) -> String {
+    let done = job.done;
+    let count = match job.total {
+        _ if job.is_finished => format!("finished: {done}"),
+        _ if !job.has_work => return String::new(),
+        Some(total) if job.is_total_exact => format!("{done} of {total}"),
+        Some(total) => format!("{done} of ~{total}"),
+        None => done.to_string(),
+    };
+    format!("{count} {unit}").trim_end().to_owned()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn progress_marks_estimates_and_finished_jobs() {
+        let mut job = JobStatus {
+            done: 3,
+            total: Some(4),
+            ..JobStatus::default()
+        };
+        assert_eq!(format_progress(&job, "nodes"), "");
+        job.has_work = true;
+        assert_eq!(format_progress(&job, ""), "3 of ~4");
+        job.is_total_exact = true;
+        assert_eq!(format_progress(&job, "nodes"), "3 of 4 nodes");
+        (job.has_work, job.is_finished) = (false, true);
+        assert_eq!(format_progress(&job, ""), "finished: 3");
+    }
 }

@@ -18,6 +18,7 @@ import {
   useQuery,
 } from "../../ui";
 import { useFields } from "../common/fields";
+import { formatJobProgress } from "../common/job-progress";
 import { Intro, capitalize } from "../common/layout";
 
 const REFRESH_MS = 2000;
@@ -42,10 +43,19 @@ const PAUSE_EFFECTS: Record<string, string> = {
   bulk: "Users' restores, and their deletions, copies and moves of folders, do not finish.",
 };
 
-type Row = ReturnType<typeof toRows>[number];
+interface Row extends JobStatus {
+  kind: JobKind;
+  node: string;
+  key: string;
+  /** Absent for a job without controls. */
+  speedPercent?: number;
+  omitted?: number;
+  unit?: string;
+  detail?: string;
+}
 
-/** Lists the jobs by kind. A kind without work or errors on any node gets a single row. */
-function toRows(list: JobList) {
+/** Lists the jobs by kind. A kind that has nothing to report on any node gets a single row. */
+function toRows(list: JobList): Row[] {
   const all = Object.entries(list.nodes).flatMap(([node, groups]) =>
     groups.flatMap(({ jobs, omitted, ...group }) =>
       jobs.map((job, index) => ({
@@ -57,18 +67,19 @@ function toRows(list: JobList) {
       })),
     ),
   );
-  return [...new Set(all.map((row) => row.kind))].flatMap((kind) => {
+  const controlled = [...new Set(all.map((row) => row.kind))].flatMap((kind) => {
     const rows = all.filter((row) => row.kind === kind);
-    const notable = rows.filter((row) => row.hasWork || row.lastError);
+    const notable = rows.filter((row) => row.hasWork || row.isFinished || row.lastError);
     return notable.length
       ? notable
-      : rows.slice(0, 1).map((row) => ({ ...row, node: "–", target: "" }));
+      : rows.slice(0, 1).map((row) => ({ ...row, node: "", target: "" }));
   });
-}
-
-function formatProgress({ hasWork, done, total }: JobStatus): string {
-  if (!hasWork) return "–";
-  return total ? `${formatCount(done)} of about ${formatCount(total)}` : formatCount(done);
+  const operations = (list.operations ?? []).map(({ status, ...operation }, index) => ({
+    ...status,
+    ...operation,
+    key: `${operation.kind}/${index}`,
+  }));
+  return [...controlled, ...operations];
 }
 
 export function BackgroundJobs() {
@@ -103,7 +114,7 @@ export function BackgroundJobs() {
             rowKey={(row) => row.key}
             columns={[
               { header: "Job", cell: (row) => <Description row={row} /> },
-              { header: "Node", optional: true, cell: (row) => row.node },
+              { header: "Node", optional: true, cell: (row) => row.node || "–" },
               {
                 header: "State",
                 cell: (row) => <Status tone={TONES[row.state]}>{capitalize(row.state)}</Status>,
@@ -112,14 +123,20 @@ export function BackgroundJobs() {
                 header: "Speed",
                 align: "right",
                 optional: true,
-                cell: (row) => `${Math.round(row.speedPercent)}%`,
+                cell: ({ speedPercent }) =>
+                  speedPercent === undefined ? "–" : `${Math.round(speedPercent)}%`,
               },
-              { header: "Progress", align: "right", cell: formatProgress },
+              {
+                header: "Progress",
+                align: "right",
+                cell: (row) => formatJobProgress(row, row.unit),
+              },
               {
                 header: "Items/s",
                 align: "right",
                 optional: true,
-                cell: (row) => (row.state === "running" ? row.rate.toFixed(1) : "–"),
+                cell: (row) =>
+                  row.state === "running" && row.rate > 0 ? row.rate.toFixed(1) : "–",
               },
               {
                 header: "Time left",
@@ -131,7 +148,7 @@ export function BackgroundJobs() {
                 header: "",
                 cell: (row) =>
                   mayChange &&
-                  row.kind !== "import" && (
+                  row.speedPercent !== undefined && (
                     <Controls row={row} speed={list.controls.speeds[row.kind]} />
                   ),
               },
@@ -143,9 +160,11 @@ export function BackgroundJobs() {
   );
 }
 
-function Description({ row: { kind, target, waitingFor, lastError, omitted } }: { row: Row }) {
+function Description({ row }: { row: Row }) {
+  const { kind, target, detail, waitingFor, lastError, omitted = 0 } = row;
   const notes = [
     target,
+    detail,
     waitingFor && `Waiting for ${waitingFor}`,
     lastError && `Last error, ${formatDuration(lastError.ageSeconds)} ago: ${lastError.message}`,
     omitted > 0 && `${formatCount(omitted)} more jobs are not listed`,

@@ -3,6 +3,7 @@ import { admin } from "../../api/client";
 import type { BackgroundHealStatus } from "../../api/schema";
 import { formatCount, plural } from "../../format";
 import { Async, Button, Card, Meter, Notice, Status, openDialog, useQuery } from "../../ui";
+import { formatJobProgress } from "../common/job-progress";
 import { Intro } from "../common/layout";
 import { DamagedVersions } from "./damage";
 import { HealDialog, HealJobCard, healJob } from "./heal-job";
@@ -45,14 +46,15 @@ function Rebuilds({ status }: { status: BackgroundHealStatus }) {
       {healing.length === 0 && (
         <Status tone={failed ? "neutral" : "ok"}>No drive is being rebuilt</Status>
       )}
+      <FinishedRebuilds />
       {healing.map(({ endpoint, heal_info: progress }) => (
         <div key={endpoint}>
           <div class="intro">
             <span class="mono">{endpoint}</span>
-            {progress && (
+            {progress && progress.objects_total_count > 0 && (
               <span class="muted">
-                {formatCount(progress.items_healed)} of{" "}
-                {plural(progress.objects_total_count, "object")}
+                {formatCount(progress.items_healed)} of about{" "}
+                {plural(progress.objects_total_count, "key")}
               </span>
             )}
           </div>
@@ -64,5 +66,26 @@ function Rebuilds({ status }: { status: BackgroundHealStatus }) {
         </div>
       ))}
     </div>
+  );
+}
+
+/** Lists each node's last rebuild, if that has finished. */
+function FinishedRebuilds() {
+  const { data } = useQuery((signal) => admin("GET", "jobs", { signal }), [], POLLING);
+  return (
+    <>
+      {Object.entries(data?.nodes ?? {}).map(([node, groups]) => {
+        const jobs = groups.find(({ kind }) => kind === "heal")?.jobs;
+        const job = jobs?.find(({ target, isFinished }) => target === "rebuild" && isFinished);
+        return (
+          job && (
+            <div key={node} class="intro">
+              <span>Last rebuild on {node}</span>
+              <span class="muted">{formatJobProgress(job, "keys")}</span>
+            </div>
+          )
+        );
+      })}
+    </>
   );
 }
