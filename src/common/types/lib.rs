@@ -23,7 +23,7 @@ mod foreign;
 mod geometry;
 mod id;
 mod name;
-mod node;
+mod number;
 mod object_lock;
 mod range;
 mod record;
@@ -39,7 +39,7 @@ pub use foreign::{ChangeTimes, Foreign, ForeignOrigin, sort_versions};
 pub use geometry::{Geometry, GeometryError};
 pub use id::{DataId, DeploymentId, DriveId, IdError};
 pub use name::{BucketName, NameError, ObjectKey};
-pub use node::{NodeId, StartId};
+pub use number::{NodeId, StartId};
 pub use object_lock::{
     DefaultRetention, ObjectLock, ObjectLockConfig, Retention, RetentionMode, RetentionPeriod,
 };
