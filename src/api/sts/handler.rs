@@ -169,7 +169,7 @@ impl StsHandler {
         let session = Session {
             access_key: name.access_key,
             owner: authenticated.owner,
-            generation: since.ok_or(ErrorCode::InvalidClientTokenId)?,
+            generation: since.ok_or(ErrorCode::InvalidClientTokenId)?.as_u64(),
             expires_ms: expiry.as_millis(),
             policy: request.policy,
             revoke_type: request.revoke_type,

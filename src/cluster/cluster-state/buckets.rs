@@ -140,7 +140,7 @@ impl BucketSetting {
 pub struct Bucket {
     id: u64,
     /// The epoch of the entry that created the bucket.
-    created_epoch: u64,
+    created_epoch: Epoch,
     /// The creation time in Unix milliseconds.
     pub created_ms: u64,
     /// The versioning state.
@@ -193,7 +193,7 @@ pub struct Bucket {
     /// Whether the bucket is closed to new writes while a deletion checks that it is empty.
     pub deleting: bool,
     /// The epoch at which `deleting` was last set.
-    pub closed_epoch: u64,
+    pub closed_epoch: Epoch,
     /// The last principal, other than an administrator, that created or enlarged it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub charged_to: Option<String>,
@@ -214,7 +214,7 @@ impl Bucket {
 
     /// Returns the epoch of the entry that created the bucket.
     pub fn created_epoch(&self) -> Epoch {
-        Epoch::from_u64(self.created_epoch)
+        self.created_epoch
     }
 
     /// Returns whether the bucket has a size limit or an object limit.
@@ -356,7 +356,7 @@ impl State {
         }
         let bucket = Bucket {
             id,
-            created_epoch: epoch.as_u64(),
+            created_epoch: epoch,
             created_ms,
             versioning: Versioning::Off,
             object_lock: None,
@@ -376,7 +376,7 @@ impl State {
             lifecycle: None,
             notification: None,
             deleting: false,
-            closed_epoch: 0,
+            closed_epoch: Epoch::ZERO,
             charged_to: None,
         };
         self.buckets.insert(name.to_owned(), bucket.into());
@@ -392,7 +392,7 @@ impl State {
         let mut bucket = self.bucket_with_id_mut(name, id)?;
         if !bucket.deleting {
             bucket.deleting = true;
-            bucket.closed_epoch = epoch.as_u64();
+            bucket.closed_epoch = epoch;
         }
         Ok(())
     }
@@ -404,7 +404,7 @@ impl State {
         name: &str,
         id: u64,
         empty: bool,
-        since: u64,
+        since: Epoch,
     ) -> Result<(), CommandError> {
         let mut bucket = self.bucket_with_id_mut(name, id)?;
         if !bucket.deleting || bucket.closed_epoch > since {
@@ -477,19 +477,25 @@ mod tests {
             |state: &mut State, index| state.close_bucket(Epoch::new(0, index), "abc", 5).unwrap();
         close(&mut state, 6);
         close(&mut state, 7);
-        state.finish_bucket_deletion("abc", 5, false, 7).unwrap();
+        state
+            .finish_bucket_deletion("abc", 5, false, Epoch::from_u64(7))
+            .unwrap();
         assert_eq!(
-            state.finish_bucket_deletion("abc", 5, true, 6),
+            state.finish_bucket_deletion("abc", 5, true, Epoch::from_u64(6)),
             Err(CommandError::Conflict)
         );
         close(&mut state, 10);
         assert_eq!(
-            state.finish_bucket_deletion("abc", 5, true, 6),
+            state.finish_bucket_deletion("abc", 5, true, Epoch::from_u64(6)),
             Err(CommandError::Conflict)
         );
-        state.finish_bucket_deletion("abc", 5, false, 6).unwrap();
+        state
+            .finish_bucket_deletion("abc", 5, false, Epoch::from_u64(6))
+            .unwrap();
         close(&mut state, 13);
-        state.finish_bucket_deletion("abc", 5, true, 10).unwrap();
+        state
+            .finish_bucket_deletion("abc", 5, true, Epoch::from_u64(10))
+            .unwrap();
         assert!(state.buckets.is_empty());
     }
 
@@ -569,7 +575,7 @@ mod tests {
             name: "abc".into(),
             id: id_packed,
             empty: true,
-            since: 7,
+            since: Epoch::from_u64(7),
         };
         state.apply(9, &end).unwrap();
         assert_eq!(state.apply(10, &end), Err(CommandError::NoSuchBucket));

@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use drive::FormatLevel;
 use serde::{Deserialize, Serialize};
 use stored_types::bulk::{BulkProgress, BulkRequest, BulkState};
-use types::Slot;
+use types::{NodeId, Slot};
 
 use crate::command_error::CommandError;
 use crate::credential::Credential;
@@ -103,7 +103,7 @@ pub enum BulkChange {
     /// Stores a checkpoint. It is ignored unless it is that of the job's node and attempt.
     Report {
         /// The sender.
-        node: u64,
+        node: NodeId,
         /// The attempt that it runs.
         attempt: u32,
         /// The new state, unless the job was cancelled.
@@ -129,7 +129,7 @@ impl BulkChange {
 impl State {
     /// Returns the node that runs a job. Following a slot's lease spreads the jobs over the nodes,
     /// and moves them away from a failed one.
-    pub fn bulk_job_node(&self, id: u64) -> Option<u64> {
+    pub fn bulk_job_node(&self, id: u64) -> Option<NodeId> {
         let slot = id % u64::from(Slot::COUNT);
         self.leases.get(slot as usize).map(|lease| lease.node)
     }
@@ -315,7 +315,7 @@ mod tests {
             .apply(
                 1,
                 &Command::GrantAllSlots {
-                    node: 1,
+                    node: NodeId::new(1),
                     incarnation: 1,
                 },
             )
@@ -334,15 +334,15 @@ mod tests {
             state: BulkState::Completed,
             progress: BulkProgress::default(),
         };
-        assert_eq!(apply(completed(2, 0)), BulkState::Running);
+        assert_eq!(apply(completed(NodeId::new(2), 0)), BulkState::Running);
         assert_eq!(apply(BulkChange::Cancel), BulkState::Cancelled);
-        assert_eq!(apply(completed(1, 0)), BulkState::Cancelled);
+        assert_eq!(apply(completed(NodeId::new(1), 0)), BulkState::Cancelled);
         apply(BulkChange::Resume {
             caller: caller("ann"),
             continue_on_error: false,
         });
-        assert_eq!(apply(completed(1, 0)), BulkState::Running);
-        assert_eq!(apply(completed(1, 1)), BulkState::Completed);
+        assert_eq!(apply(completed(NodeId::new(1), 0)), BulkState::Running);
+        assert_eq!(apply(completed(NodeId::new(1), 1)), BulkState::Completed);
         assert_eq!(apply(BulkChange::Cancel), BulkState::Completed);
     }
 

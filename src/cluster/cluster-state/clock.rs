@@ -10,7 +10,7 @@ use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
 use tokio::time::Instant;
-use types::Timestamp;
+use types::{NodeId, Timestamp};
 
 /// A local clock this close to cluster time is used as it is, because the comparison over the
 /// network is less precise than NTP.
@@ -41,7 +41,7 @@ struct Reading {
 
 #[derive(Default)]
 struct Readings {
-    by_node: BTreeMap<u64, Reading>,
+    by_node: BTreeMap<NodeId, Reading>,
     /// Whether cluster time has been backed by a majority of the compared clocks.
     is_confirmed: bool,
 }
@@ -120,7 +120,7 @@ impl ClusterTime {
     /// Records the wall clock and confirmed cluster time that `node` had at `taken_at`.
     pub(crate) fn observe(
         &self,
-        node: u64,
+        node: NodeId,
         wall: Timestamp,
         cluster: Option<Timestamp>,
         taken_at: Instant,
@@ -203,7 +203,7 @@ mod tests {
     }
 
     fn observe(clock: &ClusterTime, days: &[u64]) {
-        for (node, number) in (2..).zip(days) {
+        for (node, number) in (2..).map(NodeId::new).zip(days) {
             clock.observe(node, day(*number), None, Instant::now());
         }
     }
@@ -250,7 +250,7 @@ mod tests {
             assert_eq!(clock.now(), day(wrong.max(100)));
             assert_eq!(clock.confirmed_now(), None);
             assert_eq!(clock.majority_time(), Some(day(wrong.min(100))));
-            clock.observe(2, day(100), Some(day(100)), Instant::now());
+            clock.observe(NodeId::new(2), day(100), Some(day(100)), Instant::now());
             assert_eq!(clock.confirmed_now(), Some(day(100)));
         }
     }

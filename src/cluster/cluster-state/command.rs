@@ -8,7 +8,7 @@ use layout::{Layout, LayoutChange};
 use rollout::RolloutState;
 use serde::{Deserialize, Serialize};
 use stored_types::tenants::{RateLimit, Scope};
-use types::BucketId;
+use types::{BucketId, Epoch, NodeId, Slot};
 
 use crate::buckets::{BucketSetting, Encryption, Versioning};
 use crate::bulk_jobs::BulkChange;
@@ -57,7 +57,7 @@ pub enum Command {
     /// Leases all slots to one process.
     GrantAllSlots {
         /// The node.
-        node: u64,
+        node: NodeId,
         /// The random ID of the process, which changes with every start.
         incarnation: u64,
     },
@@ -89,11 +89,11 @@ pub enum Command {
     /// that replaces the credential.
     PresentRoot {
         /// The node.
-        node: u64,
+        node: NodeId,
         /// Its configured credential.
         credential: Credential,
         /// The nodes of which a majority must present the same credential.
-        electorate: BTreeSet<u64>,
+        electorate: BTreeSet<NodeId>,
     },
     /// Creates a bucket.
     CreateBucket {
@@ -122,7 +122,7 @@ pub enum Command {
         /// Whether it was empty.
         empty: bool,
         /// The epoch after which the emptiness check started.
-        since: u64,
+        since: Epoch,
     },
     /// Enables or suspends versioning.
     SetVersioning {
@@ -240,7 +240,7 @@ pub enum Command {
     /// Records a node's progress with its setup file.
     RecordSetup {
         /// The node.
-        node: u64,
+        node: NodeId,
         /// The keyed digest of the file's content.
         digest: String,
         /// How far the node is.
@@ -409,10 +409,10 @@ impl Command {
 /// The slots that are leased to one process.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseGrant {
-    /// The node, or 0 to leave the slots unassigned.
-    pub node: u64,
+    /// The node, or [`NodeId::NONE`] to leave the slots unassigned.
+    pub node: NodeId,
     /// The random ID of the process.
     pub incarnation: u64,
     /// The slots.
-    pub slots: Vec<u16>,
+    pub slots: Vec<Slot>,
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use proto::raft::ProbeResponse;
 use tokio::time::Instant;
+use types::NodeId;
 
 use crate::handle::ClusterState;
 use crate::member::{MemberId, VoterSets, is_quorum};
@@ -24,7 +25,7 @@ struct Reply {
 
 /// This node's contact with its peers.
 pub(crate) struct Contact {
-    replies: BTreeMap<u64, Reply>,
+    replies: BTreeMap<NodeId, Reply>,
     /// When a gap begins, unless another peer responds.
     expires_at: Instant,
     /// Set after a gap. Only the probes that were sent since then can rule out a replacement.
@@ -42,7 +43,7 @@ impl Default for Contact {
 }
 
 impl Contact {
-    pub(crate) fn record(&mut self, node: u64, response: ProbeResponse, sent_at: Instant) {
+    pub(crate) fn record(&mut self, node: NodeId, response: ProbeResponse, sent_at: Instant) {
         // The clock of a suspended machine stands still, so only that of the peer shows the gap.
         let was_suspended = self.replies.get(&node).is_some_and(|last| {
             let passed_ms = response
@@ -112,7 +113,7 @@ mod tests {
             wall_clock_ms,
             ..ProbeResponse::default()
         };
-        contact.record(node, response, Instant::now());
+        contact.record(NodeId::new(node), response, Instant::now());
     }
 
     fn may_serve(contact: &mut Contact, voters: u64) -> bool {

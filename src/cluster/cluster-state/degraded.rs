@@ -14,6 +14,7 @@ use parking_lot::Mutex;
 use proto::raft::FetchImageResponse;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, sleep};
+use types::NodeId;
 
 use crate::error::Error;
 use crate::handle::{ClusterState, ClusterStateConfig};
@@ -40,7 +41,7 @@ pub(crate) struct DetachedState {
     /// The member to which that log belongs.
     pub(crate) member: Option<MemberId>,
     /// The leader, as last reported by the peers.
-    pub(crate) leader: Mutex<Option<u64>>,
+    pub(crate) leader: Mutex<Option<NodeId>>,
     /// The voters, as last reported by the peers.
     pub(crate) voters: Mutex<VoterSets>,
 }
@@ -60,7 +61,7 @@ enum Quorum {
     /// They can elect a leader.
     Write,
     /// They cannot, but the log of `node` holds every committed entry.
-    Read { node: u64, last: LogId },
+    Read { node: NodeId, last: LogId },
     /// Committed entries may exist only on unreachable nodes.
     None,
 }
@@ -68,7 +69,7 @@ enum Quorum {
 /// Applies Raft's election rule: the most recent log of a majority holds every committed entry.
 ///
 /// So does the log of either of two voters, because each commit needs both.
-fn classify(nodes: &BTreeMap<u64, PeerRaftStatus>, local: MemberId) -> Quorum {
+fn classify(nodes: &BTreeMap<NodeId, PeerRaftStatus>, local: MemberId) -> Quorum {
     let logs = nodes.iter().filter(|(_, status)| status.has_log);
     let Some((&node, newest)) = logs.max_by_key(|(_, status)| status.last) else {
         return Quorum::None;
@@ -231,8 +232,8 @@ impl ClusterState {
     }
 
     /// Collects the Raft status of this node and of every peer that responds.
-    pub(crate) async fn survey(&self) -> BTreeMap<u64, PeerRaftStatus> {
-        let mut peers: Vec<u64> = self.nodes().keys().copied().collect();
+    pub(crate) async fn survey(&self) -> BTreeMap<NodeId, PeerRaftStatus> {
+        let mut peers: Vec<NodeId> = self.nodes().keys().copied().collect();
         peers.retain(|node| *node != self.node);
         let mut nodes = query_raft_status(
             Arc::clone(&self.raw_transport),
@@ -289,7 +290,7 @@ impl ClusterState {
     }
 
     /// Downloads an image. A snapshot is skipped unless it is ahead of this node's view.
-    async fn fetch_image(&self, node: u64, kind: ImageKind) -> Option<StateImage> {
+    async fn fetch_image(&self, node: NodeId, kind: ImageKind) -> Option<StateImage> {
         let client = self.client(node);
         let mut bytes = Vec::new();
         let mut id = None;

@@ -74,7 +74,7 @@ pub(crate) async fn election_loop(cluster_state: Weak<ClusterState>) {
         if let Some(leader) = cluster_state.leader()
             && known_leader.replace((term, leader)) != Some((term, leader))
         {
-            tracing::info!(node = leader, term, "Raft leader changed");
+            tracing::info!(node = leader.as_u64(), term, "Raft leader changed");
         }
         let latency = cluster_state.links.lock().latency;
         let is_only_voter = cluster_state.voter_sets() == [[cluster_state.member].into()];

@@ -123,6 +123,8 @@ impl ClusterState {
 
 #[cfg(test)]
 mod tests {
+    use types::Epoch;
+
     use super::*;
     use crate::command::Command;
     use crate::replication::TargetConfig;
@@ -242,7 +244,7 @@ mod tests {
         let target = new.buckets["closed"].standby_target().unwrap();
         assert!(!target.is_catching_up());
         assert!(
-            new.finish_bucket_deletion("closed", id, true, u64::MAX)
+            new.finish_bucket_deletion("closed", id, true, Epoch::MAX)
                 .is_err()
         );
     }

@@ -8,7 +8,7 @@ use drive::{FormatLevel, TooNew};
 use futures_util::future::BoxFuture;
 use openraft::EntryPayload;
 use serde::{Deserialize, Deserializer, Serialize, de};
-use types::Epoch;
+use types::{Epoch, NodeId};
 
 use crate::command::Command;
 use crate::command_error::CommandError;
@@ -234,16 +234,17 @@ impl ClusterState {
     pub fn raise_format_level(
         &self,
         level: FormatLevel,
-        peer_levels: BTreeMap<u64, RangeInclusive<u8>>,
+        peer_levels: BTreeMap<NodeId, RangeInclusive<u8>>,
     ) -> BoxFuture<'_, Result<(), RaiseLevelError>> {
         Box::pin(async move {
             if level <= self.view().format_level {
                 return Ok(());
             }
             let (_, members) = self.machine.last_applied();
-            let mut lacking: BTreeSet<u64> = members.nodes().map(|(node, _)| node.node()).collect();
+            let mut lacking: BTreeSet<NodeId> =
+                members.nodes().map(|(node, _)| node.node()).collect();
             lacking.extend(self.nodes().keys());
-            let supports = |node: &u64| {
+            let supports = |node: &NodeId| {
                 if *node == self.node {
                     level <= SUPPORTED_LEVEL
                 } else {
@@ -272,7 +273,7 @@ impl ClusterState {
     /// Fails if the change was not confirmed.
     pub fn set_initial_format_level(
         &self,
-        peer_levels: &BTreeMap<u64, RangeInclusive<u8>>,
+        peer_levels: &BTreeMap<NodeId, RangeInclusive<u8>>,
     ) -> BoxFuture<'_, Result<Epoch, ProposeError>> {
         let newest = peer_levels
             .values()

@@ -159,7 +159,7 @@ fn bucket_settings_apply_without_losing_a_field() {
 /// Asserts that `commands` yield the layout that the command `golden` makes a restored state adopt.
 fn assert_yields_layout(commands: &str, golden: &str) {
     let state = apply_commands(1000, commands);
-    let last_entry = types::Epoch::from_u64(state.layout.revision);
+    let last_entry = state.layout.revision;
     assert_eq!(state.layout.check_invariants(last_entry), Ok(()));
     let change = LayoutChange::Adopt(Box::new(Layout::clone(&state.layout)));
     let command = crate::Command::Layout(change);

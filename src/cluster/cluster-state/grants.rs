@@ -78,7 +78,7 @@ impl State {
     pub fn is_link_orphaned(&self, key: &ServiceAccount) -> bool {
         key.link_bucket().is_some_and(|name: BucketName| {
             let bucket = self.buckets.get(name.as_str());
-            bucket.is_none_or(|bucket| bucket.created_epoch().as_u64() > key.revision)
+            bucket.is_none_or(|bucket| bucket.created_epoch() > key.revision)
         })
     }
 
@@ -134,7 +134,7 @@ impl State {
             _ => None,
         };
         let identities = self.identities.make_mut();
-        identities.apply(change, epoch.as_u64(), now_ms)?;
+        identities.apply(change, epoch, now_ms)?;
         match departed {
             Some(Departed::User(name, _)) => self.orphan_bulk_jobs(|user| user == name),
             Some(Departed::Provider(provider)) => {
@@ -153,7 +153,7 @@ impl State {
         }
         revocation.map_or(Ok(()), |revocation| {
             let identities = self.identities.make_mut();
-            identities.apply(&revocation, epoch.as_u64(), now_ms)
+            identities.apply(&revocation, epoch, now_ms)
         })
     }
 

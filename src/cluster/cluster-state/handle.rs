@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use support::tick;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout};
-use types::{BucketId, DriveId, Epoch, Timestamp};
+use types::{BucketId, DriveId, Epoch, NodeId, Timestamp};
 use zeroize::Zeroizing;
 
 use crate::clock::{ClusterTime, WallClock, system_clock};
@@ -84,15 +84,15 @@ pub struct ClusterStateConfig {
     /// Encrypts the records and backups.
     pub cipher: StateCipher,
     /// The ID of this node.
-    pub node: u64,
+    pub node: NodeId,
     /// All nodes, this one included.
-    pub nodes: BTreeMap<u64, NodeConfig>,
+    pub nodes: BTreeMap<NodeId, NodeConfig>,
     /// Nodes that were removed from the cluster.
-    pub removed_nodes: BTreeSet<u64>,
+    pub removed_nodes: BTreeSet<NodeId>,
     /// Transport to the other nodes.
     pub transport: Arc<dyn RaftTransport>,
     /// Returns the live nodes. A proposal waits for these to apply the change.
-    pub live_nodes: Arc<dyn Fn() -> Vec<u64> + Send + Sync>,
+    pub live_nodes: Arc<dyn Fn() -> Vec<NodeId> + Send + Sync>,
     /// Number of log entries between snapshots. A large state is snapshotted less often.
     pub snapshot_every: u64,
     /// This node's own clock, which is one input of [`ClusterTime`].
@@ -106,7 +106,7 @@ impl ClusterStateConfig {
     pub fn single_node(
         drives: Vec<Arc<dyn Drive>>,
         cipher: impl Into<StateCipher>,
-        node: u64,
+        node: NodeId,
     ) -> Self {
         Self {
             drives,
@@ -142,9 +142,9 @@ impl ClusterStateConfig {
 /// A node's handle to the Raft group and to its replica of the [`State`].
 pub struct ClusterState {
     address: String,
-    pub(crate) node: u64,
-    pub(crate) nodes: Mutex<Arc<BTreeMap<u64, NodeConfig>>>,
-    pub(crate) removed_nodes: Mutex<BTreeSet<u64>>,
+    pub(crate) node: NodeId,
+    pub(crate) nodes: Mutex<Arc<BTreeMap<NodeId, NodeConfig>>>,
+    pub(crate) removed_nodes: Mutex<BTreeSet<NodeId>>,
     is_single_node: bool,
     pub(crate) raft: Raft,
     pub(crate) log: LogStore,
@@ -174,7 +174,7 @@ pub struct ClusterState {
     pub(crate) encoded_log: Arc<tokio::sync::Mutex<Option<EncodedSnapshot>>>,
     /// Whether Raft is blocked by the installation of the leader's snapshot.
     pub(crate) is_installing: Arc<AtomicBool>,
-    pub(crate) live_nodes: Arc<dyn Fn() -> Vec<u64> + Send + Sync>,
+    pub(crate) live_nodes: Arc<dyn Fn() -> Vec<NodeId> + Send + Sync>,
     pub(crate) proxy: ProxyState,
     /// Whether a recovery has superseded this node's log. It must not vote until it has caught up.
     pub(crate) is_rejoining: AtomicBool,
@@ -247,9 +247,9 @@ impl ClusterState {
             tasks.spawn(position.run(store, machine.view.watch_applied()));
         }
         let member = match (&detached, installation.member(config.node)) {
-            (Some(detached), _) => detached.member.unwrap_or(MemberId(config.node)),
+            (Some(detached), _) => detached.member.unwrap_or(MemberId(config.node.as_u64())),
             (None, Some(member)) => member,
-            (None, None) if config.nodes.len() <= 1 => MemberId(config.node),
+            (None, None) if config.nodes.len() <= 1 => MemberId(config.node.as_u64()),
             (None, None) => machine.create_member(config.node).await?,
         };
         let network = MemberNetwork::new(Arc::clone(&config.transport), machine.clone());
@@ -594,7 +594,7 @@ impl ClusterState {
 
     async fn write_at(
         &self,
-        leader: u64,
+        leader: NodeId,
         command: &Command,
     ) -> Result<Option<ApplyResult>, ProposeError> {
         if leader == self.node {
@@ -612,7 +612,7 @@ impl ClusterState {
     }
 
     /// Waits until `leader` is no longer the known leader.
-    async fn wait_leader_change(&self, leader: u64) {
+    async fn wait_leader_change(&self, leader: NodeId) {
         let mut metrics = self.raft.metrics();
         // An error means that Raft has stopped, so there is no leader either.
         while metrics.borrow_watched().current_leader.map(MemberId::node) == Some(leader)
@@ -656,7 +656,7 @@ impl ClusterState {
     }
 
     /// Returns the ID of this node.
-    pub fn node(&self) -> u64 {
+    pub fn node(&self) -> NodeId {
         self.node
     }
 
@@ -667,7 +667,7 @@ impl ClusterState {
 
     /// Returns the IDs and addresses of the other nodes, including offline nodes but not removed or
     /// [absent](Self::is_absent) ones.
-    pub fn peers(&self) -> Vec<(u64, String)> {
+    pub fn peers(&self) -> Vec<(NodeId, String)> {
         let nodes = self.nodes();
         let nodes = nodes
             .iter()
@@ -827,7 +827,7 @@ impl ClusterState {
     }
 
     /// Returns the leader known to this node.
-    pub fn leader(&self) -> Option<u64> {
+    pub fn leader(&self) -> Option<NodeId> {
         if let Some(detached) = &self.detached {
             return *detached.leader.lock();
         }
@@ -844,7 +844,7 @@ impl ClusterState {
     }
 
     /// Returns the Raft voters. The other nodes replicate the state as learners.
-    pub fn voters(&self) -> BTreeSet<u64> {
+    pub fn voters(&self) -> BTreeSet<NodeId> {
         self.voter_sets()
             .into_iter()
             .flatten()
@@ -861,7 +861,7 @@ impl ClusterState {
         }
     }
 
-    pub(crate) fn client(&self, to: u64) -> RaftClient {
+    pub(crate) fn client(&self, to: NodeId) -> RaftClient {
         RaftClient {
             transport: Arc::clone(&self.transport),
             to,

@@ -13,7 +13,7 @@ use serde::{Deserialize, Serialize};
 use sessions::KindRevocations;
 pub use sessions::RevocationTarget;
 use stored_types::links::{LINK_ACCOUNT_NAME, LinkTarget};
-use types::BucketName;
+use types::{BucketName, Epoch};
 
 use crate::command_error::CommandError;
 use crate::credential::Credential;
@@ -39,7 +39,7 @@ pub struct Identities {
     /// Service accounts by their access keys.
     pub service_accounts: IndexedMap<ServiceAccount>,
     /// The epoch at which root's sessions were last revoked.
-    pub sessions_since: u64,
+    pub sessions_since: Epoch,
     /// Session revocations of federated users.
     pub federated: FederatedRevocations,
     pub(crate) kind_revocations: KindRevocations,
@@ -62,7 +62,7 @@ pub struct User {
     /// The modification time in Unix milliseconds.
     pub changed_ms: u64,
     /// The epoch at which the user was created or their sessions were last revoked.
-    pub sessions_since: u64,
+    pub sessions_since: Epoch,
     /// The login name of an LDAP user, who has no secret key. `None` for a local user.
     pub login: Option<String>,
     /// All groups of an LDAP user, for policy conditions.
@@ -99,7 +99,7 @@ pub struct NamedPolicy {
     /// The policy document.
     pub text: PolicyText,
     /// The epoch of the last write, which changes whenever the text does.
-    pub revision: u64,
+    pub revision: Epoch,
     /// The creation time in Unix milliseconds, which distinguishes policies of the same name.
     pub created_ms: u64,
     /// The modification time in Unix milliseconds. Informational only.
@@ -127,7 +127,7 @@ pub struct ServiceAccount {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub federated: Option<Box<FederatedGrant>>,
     /// The epoch of the last write. The value in a proposed command is ignored.
-    pub revision: u64,
+    pub revision: Epoch,
 }
 
 impl ServiceAccount {
@@ -280,7 +280,7 @@ pub enum IdentityChange {
         /// The service account.
         key: Box<ServiceAccount>,
         /// The expected current revision for an update, or `None` to create the account.
-        replaces: Option<u64>,
+        replaces: Option<Epoch>,
     },
     /// Removes a service account.
     RemoveServiceAccount {
@@ -366,7 +366,7 @@ impl Identities {
     pub(crate) fn apply(
         &mut self,
         change: &IdentityChange,
-        epoch: u64,
+        epoch: Epoch,
         now_ms: u64,
     ) -> Result<(), CommandError> {
         match change {
@@ -506,7 +506,7 @@ impl Identities {
     }
 
     /// Revokes the sessions of all users at `epoch`.
-    pub(crate) fn revoke_all_sessions(&mut self, epoch: u64) {
+    pub(crate) fn revoke_all_sessions(&mut self, epoch: Epoch) {
         self.sessions_since = epoch;
         self.federated.revoke_sessions(None, epoch);
         self.users.update_all(|user| user.sessions_since = epoch);
@@ -529,7 +529,7 @@ impl Identities {
         &mut self,
         credential: &Credential,
         enabled: bool,
-        epoch: u64,
+        epoch: Epoch,
         now_ms: u64,
     ) -> Result<(), CommandError> {
         let name = &credential.access_key;
@@ -562,8 +562,8 @@ impl Identities {
     fn set_service_account(
         &mut self,
         key: &ServiceAccount,
-        replaces: Option<u64>,
-        epoch: u64,
+        replaces: Option<Epoch>,
+        epoch: Epoch,
     ) -> Result<(), CommandError> {
         let name = &key.credential.access_key;
         let existing = self
@@ -598,7 +598,7 @@ impl Identities {
         &mut self,
         name: &str,
         text: &PolicyText,
-        epoch: u64,
+        epoch: Epoch,
         now_ms: u64,
     ) -> Result<(), CommandError> {
         let existing = self.policies.get(name);
@@ -617,7 +617,7 @@ impl Identities {
         target: &PolicyTarget,
         mode: AssignMode,
         policies: &BTreeSet<String>,
-        epoch: u64,
+        epoch: Epoch,
         now_ms: u64,
     ) -> Result<(), CommandError> {
         // A policy that no longer exists can still be detached.

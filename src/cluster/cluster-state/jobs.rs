@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use stored_types::jobs::{ControlChange, JobControls};
+use types::NamespaceId;
 
 use crate::parity::{ParityChange, StoredParity};
 
@@ -17,7 +18,7 @@ pub struct Jobs {
     pub checkpoints: BTreeMap<String, String>,
     /// The parity of stored versions, by namespace.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
-    pub parity: BTreeMap<u16, StoredParity>,
+    pub parity: BTreeMap<NamespaceId, StoredParity>,
 }
 
 /// A change to [`Jobs`].
@@ -26,7 +27,7 @@ pub enum JobsChange {
     /// Changes a control.
     Control(ControlChange),
     /// Changes the stored parity of a namespace.
-    Parity(u16, ParityChange),
+    Parity(NamespaceId, ParityChange),
     /// Replaces a checkpoint.
     Checkpoint {
         /// Its name.

@@ -2,7 +2,7 @@
 
 use drive::FormatLevel;
 use layout::{Admission, Context, Layout, LayoutChange};
-use types::{Epoch, Slot};
+use types::{DriveNumber, Epoch, Slot};
 
 use crate::command_error::CommandError;
 use crate::replication::Replication;
@@ -18,7 +18,7 @@ impl State {
                 in_quorum: assigned.in_quorum,
             })
         };
-        (0..)
+        DriveNumber::all()
             .take(self.layout.drives.len())
             .map(admission)
             .collect()
@@ -32,7 +32,7 @@ impl State {
         let context = Context {
             epoch,
             admissions: &self.admissions(),
-            grants: &Vec::from_iter(self.leases.iter().map(|lease| lease.epoch().as_u64())),
+            grants: &Vec::from_iter(self.leases.iter().map(|lease| lease.grant_epoch)),
         };
         let namespaces = |layout: &Layout| (layout.namespace, layout.owning_namespace());
         let before = namespaces(&self.layout);
@@ -54,7 +54,7 @@ impl State {
             for drive in self.layout.holders() {
                 self.assignments.entry(drive).or_insert(DriveAssignment {
                     drive: String::new(),
-                    admitted_epoch: 0,
+                    admitted_epoch: Epoch::ZERO,
                     in_quorum: true,
                     accept_stale: false,
                 });
@@ -62,7 +62,7 @@ impl State {
         }
         // No lease spans a change in where its keys may be.
         if is_adopted || namespaces(&self.layout) != before {
-            self.renew_leases(epoch, &Vec::from_iter(0..Slot::COUNT));
+            self.renew_leases(epoch, &Vec::from_iter(Slot::all()));
         }
         Ok(())
     }
@@ -71,6 +71,7 @@ impl State {
 #[cfg(test)]
 mod tests {
     use layout::Previous;
+    use types::{NamespaceId, NodeId};
 
     use super::*;
     use crate::Command;
@@ -78,17 +79,17 @@ mod tests {
 
     #[test]
     fn abandoning_an_old_row_marks_the_standby_as_incomplete() {
-        let mut layout = Layout::new(2, 1, [1, 1, 2, 2]);
+        let mut layout = Layout::new(2, 1, [1, 1, 2, 2].map(NodeId::new));
         layout.previous = Some(Previous {
-            namespace: 1,
+            namespace: NamespaceId::new(1),
             width: 2,
             parity: 1,
             partitions: 1,
             rows: vec![layout.rows[1].clone(); layout.rows.len()],
-            since: 0,
+            since: Epoch::ZERO,
             is_started: true,
             is_cancelled: false,
-            remaining: [0].into(),
+            remaining: [Slot::new(0)].into(),
             given_up: [].into(),
             moved: Default::default(),
         });

@@ -20,8 +20,8 @@
 //! # Epochs
 //!
 //! A log entry is identified by its [`Epoch`](types::Epoch): the generation of the cluster state
-//! and the entry's index. The state stores epochs packed into a `u64`, and uses them as unique,
-//! increasing IDs and revision numbers.
+//! and the entry's index. The state also uses epochs as unique, increasing revisions and, packed
+//! into a `u64`, as IDs.
 //!
 //! # Examples
 //!

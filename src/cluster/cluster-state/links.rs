@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use proto::raft::ProbeResponse;
 use tokio::time::Instant;
+use types::NodeId;
 
 use crate::contact::Contact;
 use crate::member::{MemberId, VoterSets, is_quorum};
@@ -47,9 +48,9 @@ struct Inbound {
 /// The state of the links of one node.
 #[derive(Default)]
 pub(crate) struct Links {
-    outbound: BTreeMap<u64, Outbound>,
+    outbound: BTreeMap<NodeId, Outbound>,
     /// By node and process, because a replaced machine may run beside its successor.
-    inbound: BTreeMap<(u64, u64), Inbound>,
+    inbound: BTreeMap<(NodeId, u64), Inbound>,
     /// Whether this node and a quorum of the voters can call each other.
     pub(crate) has_quorum: bool,
     /// Whether it lacks a quorum because of its own links, not because other nodes are down.
@@ -64,7 +65,7 @@ pub(crate) struct Links {
 impl Links {
     pub(crate) fn record_response(
         &mut self,
-        node: u64,
+        node: NodeId,
         response: ProbeResponse,
         sent_at: Instant,
         lost_packets: u32,
@@ -88,14 +89,14 @@ impl Links {
         self.outbound.insert(node, link);
     }
 
-    pub(crate) fn record_failure(&mut self, node: u64) {
+    pub(crate) fn record_failure(&mut self, node: NodeId) {
         if let Some(link) = self.outbound.get_mut(&node) {
             link.has_failed = true;
         }
     }
 
     /// Records a probe from a process. Returns whether this node fails to call that process.
-    pub(crate) fn record_request(&mut self, node: u64, process: u64) -> bool {
+    pub(crate) fn record_request(&mut self, node: NodeId, process: u64) -> bool {
         let now = Instant::now();
         self.inbound
             .retain(|_, series| series.last_at.elapsed() < LINK_TIMEOUT);
@@ -110,7 +111,7 @@ impl Links {
         self.is_one_way(node, process)
     }
 
-    fn is_one_way(&self, node: u64, process: u64) -> bool {
+    fn is_one_way(&self, node: NodeId, process: u64) -> bool {
         let is_calling = self.inbound.get(&(node, process)).is_some_and(|series| {
             series.last_at.elapsed() < LINK_TIMEOUT
                 && series.last_at - series.first_at >= LINK_TIMEOUT
@@ -121,40 +122,40 @@ impl Links {
                 .is_none_or(|link| link.response.process != process)
     }
 
-    fn working(&self, node: u64) -> Option<&Outbound> {
+    fn working(&self, node: NodeId) -> Option<&Outbound> {
         let link = self.outbound.get(&node)?;
         (!link.has_failed || link.received_at.elapsed() < LINK_TIMEOUT).then_some(link)
     }
 
     /// Returns the nodes with a process that calls this node but cannot be called.
-    pub(crate) fn one_way_callers(&self) -> BTreeSet<u64> {
+    pub(crate) fn one_way_callers(&self) -> BTreeSet<NodeId> {
         let callers = self.inbound.keys();
         let callers = callers.filter(|(node, process)| self.is_one_way(*node, *process));
         callers.map(|(node, _)| *node).collect()
     }
 
     /// Whether `node` reports that it cannot call this process.
-    pub(crate) fn is_unreachable_from(&self, node: u64) -> bool {
+    pub(crate) fn is_unreachable_from(&self, node: NodeId) -> bool {
         self.working(node)
             .is_some_and(|link| link.response.cannot_call_back)
     }
 
     /// Whether this node and `node` can call each other.
-    pub(crate) fn is_two_way(&self, node: u64) -> bool {
+    pub(crate) fn is_two_way(&self, node: NodeId) -> bool {
         self.working(node)
             .is_some_and(|link| !link.response.cannot_call_back)
     }
 
     /// Whether `node` is often late, and far more often than another peer. If all peers are late,
     /// the cause is this node or the distance between them.
-    pub(crate) fn is_slow(&self, node: u64) -> bool {
-        let late = |node: &u64| Some(self.working(*node)?.late.count_ones());
+    pub(crate) fn is_slow(&self, node: NodeId) -> bool {
+        let late = |node: &NodeId| Some(self.working(*node)?.late.count_ones());
         let fewest = self.outbound.keys().filter_map(late).min().unwrap_or(0);
         late(&node) >= Some(LATE_PROBES_MIN * (1 + fewest))
     }
 
     /// Returns the installation that responds at a node's address, and whether it can vote.
-    pub(crate) fn installation(&self, node: u64) -> Option<(MemberId, bool)> {
+    pub(crate) fn installation(&self, node: NodeId) -> Option<(MemberId, bool)> {
         let link = self.outbound.get(&node).filter(|link| !link.has_failed)?;
         let member = MemberId(link.response.member?);
         (member.node() == node).then_some((member, link.response.can_vote))
@@ -166,7 +167,7 @@ impl Links {
     }
 
     /// Updates the public fields. `sync_time` is the recent duration of a local log write.
-    pub(crate) fn evaluate(&mut self, local_node: u64, voters: &VoterSets, sync_time: Duration) {
+    pub(crate) fn evaluate(&mut self, local_node: NodeId, voters: &VoterSets, sync_time: Duration) {
         let is_linked =
             |voter: MemberId| voter.node() == local_node || self.is_two_way(voter.node());
         let has_quorum = is_quorum(voters, is_linked);
@@ -214,10 +215,14 @@ mod tests {
     async fn links_after(responses: &[ProbeResponse]) -> Links {
         let mut links = Links::default();
         for _ in 0..4 {
-            for (node, response) in (2..).zip(responses) {
+            for (node, response) in (2..).map(NodeId::new).zip(responses) {
                 links.record_response(node, *response, Instant::now(), 0);
             }
-            links.evaluate(1, &vec![(1..=4).map(MemberId).collect()], Duration::ZERO);
+            links.evaluate(
+                NodeId::new(1),
+                &vec![(1..=4).map(MemberId).collect()],
+                Duration::ZERO,
+            );
             advance(SECOND).await;
         }
         links
@@ -251,13 +256,13 @@ mod tests {
     async fn second_process_of_a_node_is_reported_after_the_time_for_a_reconnect() {
         let mut links = links_after(&[healthy()]).await;
         for second in 0..6 {
-            assert!(!links.record_request(2, 7));
-            assert_eq!(links.record_request(2, 8), second >= 3);
+            assert!(!links.record_request(NodeId::new(2), 7));
+            assert_eq!(links.record_request(NodeId::new(2), 8), second >= 3);
             advance(SECOND).await;
         }
         advance(10 * SECOND).await;
         assert!(
-            !links.record_request(2, 8),
+            !links.record_request(NodeId::new(2), 8),
             "this node may have been paused"
         );
     }
@@ -266,10 +271,10 @@ mod tests {
     async fn peer_that_keeps_losing_packets_is_slow_although_its_probes_are_prompt() {
         let mut links = Links::default();
         let mut probe = |lost_packets: [u32; 2]| {
-            for (node, lost) in (2..).zip(lost_packets) {
+            for (node, lost) in (2..).map(NodeId::new).zip(lost_packets) {
                 links.record_response(node, healthy(), Instant::now(), lost);
             }
-            [2, 3].map(|node| links.is_slow(node))
+            [2, 3].map(|node| links.is_slow(NodeId::new(node)))
         };
         // Node 3 loses one burst, and then reconnects.
         for lost_packets in [[0, 0], [1, 40], [2, 0]] {

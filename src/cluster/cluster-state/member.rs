@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
+use types::NodeId;
 
 use crate::error::Error;
 
@@ -21,18 +22,18 @@ pub(crate) struct MemberId(pub(crate) u64);
 
 impl MemberId {
     /// Returns the ID of a new installation.
-    pub(crate) fn generate(node: u64) -> Result<Self, Error> {
+    pub(crate) fn generate(node: NodeId) -> Result<Self, Error> {
         let random = getrandom::u64().map_err(|_| Error::Randomness)?;
-        Ok(Self(random & !NODE_MASK | node))
+        Ok(Self(random & !NODE_MASK | node.as_u64()))
     }
 
     /// Returns the ID that reserves the vote of a node that is absent during bootstrap.
-    pub(crate) fn placeholder(node: u64) -> Self {
-        Self(!NODE_MASK | node)
+    pub(crate) fn placeholder(node: NodeId) -> Self {
+        Self(!NODE_MASK | node.as_u64())
     }
 
-    pub(crate) fn node(self) -> u64 {
-        self.0 & NODE_MASK
+    pub(crate) fn node(self) -> NodeId {
+        NodeId::new(self.0 & NODE_MASK)
     }
 }
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use layout::{DriveEntry, DriveRole, Labels, LayoutChange, LayoutError};
 use serde::{Deserialize, Serialize};
+use types::{DriveNumber, NodeId};
 
 use crate::Command;
 use crate::handle::{ClusterState, NodeConfig};
@@ -48,21 +49,21 @@ impl State {
     }
 
     /// Whether a node has a drive that stores objects, or may do so later.
-    pub fn may_hold_leases(&self, node: u64) -> bool {
+    pub fn may_hold_leases(&self, node: NodeId) -> bool {
         self.drives_of(node).any(|(number, drive)| {
             drive.role != DriveRole::Witness && !self.layout.is_drained(number)
         })
     }
 
     /// Whether all drives of a node are drained, or were registered but have never been online.
-    pub fn is_node_unused(&self, node: u64) -> bool {
+    pub fn is_node_unused(&self, node: NodeId) -> bool {
         self.has_only(node, |number, role| {
             self.layout.is_drained(number) || self.is_unadmitted(number, role)
         })
     }
 
     /// Whether the operator is about to remove a node, or has not started it yet.
-    pub(crate) fn is_node_transient(&self, node: u64) -> bool {
+    pub(crate) fn is_node_transient(&self, node: NodeId) -> bool {
         self.has_only(node, |number, role| {
             matches!(role, DriveRole::Draining | DriveRole::Removed)
                 || self.is_unadmitted(number, role)
@@ -70,7 +71,7 @@ impl State {
     }
 
     /// Whether all drives that a node had in use were given up while they were offline.
-    pub(crate) fn is_node_lost(&self, node: u64) -> bool {
+    pub(crate) fn is_node_lost(&self, node: NodeId) -> bool {
         let drives = self.drives_of(node).map(|(_, drive)| drive);
         let mut used = drives
             .filter(|drive| matches!(drive.role, DriveRole::Active | DriveRole::Witness))
@@ -79,12 +80,12 @@ impl State {
     }
 
     /// Whether all drives of a node were removed.
-    pub fn is_node_removed(&self, node: u64) -> bool {
+    pub fn is_node_removed(&self, node: NodeId) -> bool {
         self.has_only(node, |_, role| role == DriveRole::Removed)
     }
 
     /// Whether `command` would remove all remaining drives of a node, and so the node.
-    pub(crate) fn is_node_removed_by(&self, node: u64, command: &Command) -> bool {
+    pub(crate) fn is_node_removed_by(&self, node: NodeId, command: &Command) -> bool {
         let Command::ChangeDrives {
             change: LayoutChange::Remove { drives, .. },
             ..
@@ -98,7 +99,7 @@ impl State {
     }
 
     /// Returns the failure domains of a node, if it has a drive.
-    pub fn node_labels(&self, node: u64) -> Option<&Labels> {
+    pub fn node_labels(&self, node: NodeId) -> Option<&Labels> {
         let present = self
             .drives_of(node)
             .filter(|(_, drive)| drive.role != DriveRole::Removed);
@@ -106,26 +107,30 @@ impl State {
         present.map(|(_, drive)| &drive.labels).max()
     }
 
-    fn is_unadmitted(&self, number: u16, role: DriveRole) -> bool {
+    fn is_unadmitted(&self, number: DriveNumber, role: DriveRole) -> bool {
         matches!(role, DriveRole::Spare | DriveRole::Witness)
             && !self.assignments.contains_key(&number)
     }
 
-    fn has_only(&self, node: u64, test: impl Fn(u16, DriveRole) -> bool) -> bool {
+    fn has_only(&self, node: NodeId, test: impl Fn(DriveNumber, DriveRole) -> bool) -> bool {
         let mut drives = self.drives_of(node).peekable();
         drives.peek().is_some() && drives.all(|(number, drive)| test(number, drive.role))
     }
 
-    fn drives_of(&self, node: u64) -> impl Iterator<Item = (u16, &DriveEntry)> {
-        (0..)
-            .zip(&self.layout.drives)
+    fn drives_of(&self, node: NodeId) -> impl Iterator<Item = (DriveNumber, &DriveEntry)> {
+        self.layout
+            .numbered_drives()
             .filter(move |(_, drive)| drive.node == node)
     }
 }
 
 impl ClusterState {
     /// Replaces the nodes of the configuration. It must have had at least two when it was opened.
-    pub fn set_nodes(self: &Arc<Self>, nodes: BTreeMap<u64, NodeConfig>, removed: BTreeSet<u64>) {
+    pub fn set_nodes(
+        self: &Arc<Self>,
+        nodes: BTreeMap<NodeId, NodeConfig>,
+        removed: BTreeSet<NodeId>,
+    ) {
         let nodes = Arc::new(nodes);
         let previous = std::mem::replace(&mut *self.nodes.lock(), Arc::clone(&nodes));
         *self.removed_nodes.lock() = removed;
@@ -136,23 +141,23 @@ impl ClusterState {
         }
     }
 
-    pub(crate) fn nodes(&self) -> Arc<BTreeMap<u64, NodeConfig>> {
+    pub(crate) fn nodes(&self) -> Arc<BTreeMap<NodeId, NodeConfig>> {
         Arc::clone(&self.nodes.lock())
     }
 
-    pub(crate) fn is_removed(&self, node: u64) -> bool {
+    pub(crate) fn is_removed(&self, node: NodeId) -> bool {
         self.removed_nodes.lock().contains(&node)
     }
 
     /// Whether a node is [unused](State::is_node_unused) and offline. Nothing waits for it.
-    pub fn is_absent(&self, node: u64) -> bool {
+    pub fn is_absent(&self, node: NodeId) -> bool {
         node != self.node
             && self.view().is_node_unused(node)
             && !(self.live_nodes)().contains(&node)
     }
 
     /// Whether a node votes in the committed membership, or in one that is about to replace it.
-    pub fn may_vote(&self, node: u64) -> bool {
+    pub fn may_vote(&self, node: NodeId) -> bool {
         let committed = self.machine.membership();
         self.voters().contains(&node) || committed.voter_ids().any(|voter| voter.node() == node)
     }
@@ -173,7 +178,7 @@ mod tests {
 
     #[test]
     fn node_is_removed_with_its_last_drive() {
-        let mut layout = Layout::new(2, 1, [1, 1, 1, 2]);
+        let mut layout = Layout::new(2, 1, [1, 1, 1, 2].map(NodeId::new));
         layout.drives[0].role = DriveRole::Removed;
         let state = State {
             layout: layout.into(),
@@ -183,11 +188,11 @@ mod tests {
             let command = Command::ChangeDrives {
                 registry: RegistryUpdate::new(&state, String::new()),
                 change: LayoutChange::Remove {
-                    drives: drives.iter().copied().collect(),
+                    drives: drives.iter().copied().map(DriveNumber::new).collect(),
                     are_destroyed: false,
                 },
             };
-            state.is_node_removed_by(1, &command)
+            state.is_node_removed_by(NodeId::new(1), &command)
         };
         assert!(removes(&[1, 2]) && !removes(&[1]) && !removes(&[3]));
     }
@@ -195,18 +200,21 @@ mod tests {
     #[test]
     fn registry_and_layout_change_together_or_not_at_all() {
         let mut state = State {
-            layout: Layout::new(2, 1, [1, 2]).into(),
+            layout: Layout::new(2, 1, [1, 2].map(NodeId::new)).into(),
             ..State::default()
         };
         let add = |state: &State, first| {
             let drives = vec![DriveEntry {
-                node: 3,
+                node: NodeId::new(3),
                 role: DriveRole::Witness,
                 ..DriveEntry::default()
             }];
             Command::ChangeDrives {
                 registry: RegistryUpdate::new(state, format!("{first}")),
-                change: LayoutChange::AddDrives { first, drives },
+                change: LayoutChange::AddDrives {
+                    first: DriveNumber::new(first),
+                    drives,
+                },
             }
         };
         let outdated = add(&state, 3);
@@ -216,9 +224,15 @@ mod tests {
             assert_eq!(state.apply(2, &command), Err(LayoutError::Conflict.into()));
             assert!(state == before);
         }
-        assert!(state.is_node_unused(3) && state.is_node_transient(3) && !state.may_hold_leases(3));
         assert!(
-            !state.is_node_unused(1) && !state.is_node_transient(1) && state.may_hold_leases(1)
+            state.is_node_unused(NodeId::new(3))
+                && state.is_node_transient(NodeId::new(3))
+                && !state.may_hold_leases(NodeId::new(3))
+        );
+        assert!(
+            !state.is_node_unused(NodeId::new(1))
+                && !state.is_node_transient(NodeId::new(1))
+                && state.may_hold_leases(NodeId::new(1))
         );
     }
 }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use proto::raft::ProbeResponse;
 use tokio::time::{Instant, sleep};
-use types::Timestamp;
+use types::{NodeId, Timestamp};
 
 use crate::handle::ClusterState;
 use crate::transport::{RaftRequest, RaftResponse};
@@ -17,7 +17,7 @@ const PROBE_RETRY_DELAY: Duration = Duration::from_millis(200);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Probes one peer until it is removed or the handle is dropped.
-pub(crate) async fn probe_loop(cluster_state: Weak<ClusterState>, peer: u64) {
+pub(crate) async fn probe_loop(cluster_state: Weak<ClusterState>, peer: NodeId) {
     while let Some(cluster_state) = cluster_state.upgrade()
         && cluster_state.nodes().contains_key(&peer)
     {
@@ -34,7 +34,7 @@ pub(crate) async fn probe_loop(cluster_state: Weak<ClusterState>, peer: u64) {
 }
 
 impl ClusterState {
-    async fn probe(&self, peer: u64) -> bool {
+    async fn probe(&self, peer: NodeId) -> bool {
         let sent_at = Instant::now();
         let request = RaftRequest::Probe(self.process);
         let time_limit = self.scaled(PROBE_TIMEOUT);
@@ -63,7 +63,7 @@ impl ClusterState {
         self.links.lock().evaluate(self.node, &voters, sync_time);
     }
 
-    pub(crate) fn probe_response(&self, from: u64, process: u64) -> ProbeResponse {
+    pub(crate) fn probe_response(&self, from: NodeId, process: u64) -> ProbeResponse {
         let cannot_call_back = self.links.lock().record_request(from, process);
         let has_quorum = self.links.lock().has_quorum;
         ProbeResponse {
@@ -94,23 +94,23 @@ impl ClusterState {
     }
 
     /// Whether `peer` reports that it cannot call this process.
-    pub fn is_unreachable_from(&self, peer: u64) -> bool {
+    pub fn is_unreachable_from(&self, peer: NodeId) -> bool {
         self.links.lock().is_unreachable_from(peer)
     }
 
     /// Whether this node and `peer` can call each other.
-    pub fn is_linked_with(&self, peer: u64) -> bool {
+    pub fn is_linked_with(&self, peer: NodeId) -> bool {
         self.links.lock().is_two_way(peer)
     }
 
     /// Whether `peer` has recently responded more slowly than other peers.
-    pub fn is_slow_peer(&self, peer: u64) -> bool {
+    pub fn is_slow_peer(&self, peer: NodeId) -> bool {
         self.links.lock().is_slow(peer)
     }
 
     /// Returns the nodes with a process that calls this node, but does not respond at the node's
     /// address.
-    pub fn one_way_callers(&self) -> BTreeSet<u64> {
+    pub fn one_way_callers(&self) -> BTreeSet<NodeId> {
         self.links.lock().one_way_callers()
     }
 

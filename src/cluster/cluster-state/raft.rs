@@ -26,7 +26,7 @@ use parking_lot::RwLock;
 use serde::{Deserialize, Serialize};
 use tokio::sync::{Mutex, watch};
 use tokio::time::Instant;
-use types::DriveId;
+use types::{DriveId, NodeId};
 
 use crate::command::Command;
 use crate::dedup::{ApplyResult, DedupTable};
@@ -598,7 +598,7 @@ impl StateMachine {
     }
 
     /// Generates and durably records the ID of a new installation.
-    pub(crate) async fn create_member(&self, node: u64) -> Result<MemberId, Error> {
+    pub(crate) async fn create_member(&self, node: NodeId) -> Result<MemberId, Error> {
         let member = MemberId::generate(node)?;
         self.save_record(MEMBER_KEY, member.0.to_string().into())
             .await?;
@@ -698,7 +698,7 @@ fn apply_checked(image: &mut StateImage, entry: &Entry) -> ApplyResult {
     let result = image.apply(entry);
     debug_assert!(
         zip(leases.iter().flatten(), &image.state.leases)
-            .all(|(old, new)| new == old || new.epoch() > old.epoch()),
+            .all(|(old, new)| new == old || new.grant_epoch > old.grant_epoch),
         "entry {index} changes a lease without raising its epoch"
     );
     debug_assert!(
@@ -779,8 +779,10 @@ impl Installation {
     }
 
     /// Returns the member ID of `node`, or `None` if it needs a new one.
-    pub(crate) fn member(&self, node: u64) -> Option<MemberId> {
-        let member = self.member.or(self.has_log.then_some(MemberId(node)));
+    pub(crate) fn member(&self, node: NodeId) -> Option<MemberId> {
+        let member = self
+            .member
+            .or(self.has_log.then_some(MemberId(node.as_u64())));
         member.filter(|member| member.node() == node)
     }
 }

@@ -13,7 +13,7 @@ use drive::Drive;
 use futures_util::future::{BoxFuture, join_all};
 use openraft::RaftLogReader;
 use openraft::storage::{RaftLogStorage, RaftStateMachine};
-use types::Epoch;
+use types::{Epoch, NodeId};
 
 use crate::error::Error;
 use crate::member::{MemberId, is_quorum};
@@ -45,10 +45,10 @@ pub enum RecoveryCheckError {
     #[error(
         "the peer has a newer generation of the cluster state; start this node normally to fetch it"
     )]
-    NewerGeneration(u64),
+    NewerGeneration(NodeId),
     /// The given node has a more recent log, so recovering there loses less.
     #[error("the peer has a more recent Raft log; stop that node and run the recovery there")]
-    PeerAhead(u64),
+    PeerAhead(NodeId),
     /// This node has no state to recover from.
     #[error(
         "this node has no cluster state; run the recovery on a node that does, or restore a \
@@ -59,7 +59,7 @@ pub enum RecoveryCheckError {
 
 /// Returns the status of `member`, unless its node did not respond or is another installation.
 pub(crate) fn status_of(
-    nodes: &BTreeMap<u64, PeerRaftStatus>,
+    nodes: &BTreeMap<NodeId, PeerRaftStatus>,
     member: MemberId,
 ) -> Option<&PeerRaftStatus> {
     nodes
@@ -68,7 +68,7 @@ pub(crate) fn status_of(
 }
 
 /// Whether these peers can elect a leader, which can then add an empty node.
-pub(crate) fn can_supply_state(peers: &BTreeMap<u64, PeerRaftStatus>) -> bool {
+pub(crate) fn can_supply_state(peers: &BTreeMap<NodeId, PeerRaftStatus>) -> bool {
     let can_vote = |voter| status_of(peers, voter).is_some_and(|status| status.can_vote);
     peers
         .values()
@@ -78,9 +78,9 @@ pub(crate) fn can_supply_state(peers: &BTreeMap<u64, PeerRaftStatus>) -> bool {
 /// Requests the Raft status of `nodes` concurrently. Nodes that do not respond in time are omitted.
 pub fn query_raft_status(
     transport: Arc<dyn RaftTransport>,
-    nodes: &[u64],
+    nodes: &[NodeId],
     time_limit: Duration,
-) -> BoxFuture<'_, BTreeMap<u64, PeerRaftStatus>> {
+) -> BoxFuture<'_, BTreeMap<NodeId, PeerRaftStatus>> {
     Box::pin(async move {
         let transport: Arc<dyn RaftTransport> = Arc::new(GenerationTransport::new(transport, || 0));
         let requests = nodes.iter().map(|node| {
@@ -192,8 +192,8 @@ impl LocalRaftState {
     /// Fails if recovery is unnecessary, or should run on another node.
     pub fn check_recovery(
         &self,
-        local_node: u64,
-        peers: &BTreeMap<u64, PeerRaftStatus>,
+        local_node: NodeId,
+        peers: &BTreeMap<NodeId, PeerRaftStatus>,
     ) -> Result<(), RecoveryCheckError> {
         let generation = self.state().generation;
         let newer = peers
@@ -232,7 +232,7 @@ impl LocalRaftState {
     /// Fails if no generation number is left, or the drives cannot be written.
     pub fn force_new_cluster(
         self,
-        local_node: u64,
+        local_node: NodeId,
         state: State,
         highest_used: u16,
     ) -> BoxFuture<'static, Result<u16, Error>> {
@@ -241,7 +241,7 @@ impl LocalRaftState {
 
     async fn force_new_cluster_inner(
         mut self,
-        local_node: u64,
+        local_node: NodeId,
         mut state: State,
         highest_used: u16,
     ) -> Result<u16, Error> {
@@ -259,7 +259,7 @@ impl LocalRaftState {
         let held = self.machine.view.cipher.history().version();
         state.keep_secret_rotation(&self.state(), held);
         // Revocations may have been lost, so revoke all sessions.
-        let epoch = Epoch::new(generation, 0).as_u64();
+        let epoch = Epoch::new(generation, 0);
         state.identities.make_mut().revoke_all_sessions(epoch);
         // Rollouts, leases and unfinished bucket deletions must not continue in the new generation.
         state.rollouts.current = None;
@@ -292,9 +292,10 @@ impl LocalRaftState {
 }
 
 /// Returns the first generation above `after` that is reserved for `local_node`.
-fn next_generation(after: u16, local_node: u64) -> Option<u16> {
+fn next_generation(after: u16, local_node: NodeId) -> Option<u16> {
     let is_own = |generation: &u16| {
-        u64::from(generation % GENERATION_STRIDE) == local_node % u64::from(GENERATION_STRIDE)
+        u64::from(generation % GENERATION_STRIDE)
+            == local_node.as_u64() % u64::from(GENERATION_STRIDE)
     };
     (after.checked_add(1)?..=u16::MAX).find(is_own)
 }
@@ -375,6 +376,8 @@ impl State {
 
 #[cfg(test)]
 mod tests {
+    use types::DriveNumber;
+
     use super::*;
     use crate::Versioning;
     use crate::command::Command;
@@ -393,7 +396,11 @@ mod tests {
             (u16::MAX - 1, 1, None),
         ];
         for (after, node, next) in table {
-            assert_eq!(next_generation(after, node), next, "{after} {node}");
+            assert_eq!(
+                next_generation(after, NodeId::new(node)),
+                next,
+                "{after} {node}"
+            );
         }
     }
 
@@ -415,11 +422,11 @@ mod tests {
         }
         let assignment = DriveAssignment {
             drive: drive.to_owned(),
-            admitted_epoch: 1,
+            admitted_epoch: Epoch::from_u64(1),
             in_quorum: true,
             accept_stale: true,
         };
-        state.assignments.insert(0, assignment);
+        state.assignments.insert(DriveNumber::new(0), assignment);
         state
     }
 
@@ -533,11 +540,12 @@ mod tests {
         let restored = backup.clone().merge_for_restore(&State::default());
         assert_eq!(restored.buckets, backup.buckets);
         assert_eq!(
-            restored.assignments[&0].drive, "",
+            restored.assignments[&DriveNumber::new(0)].drive,
+            "",
             "drive ID must be cleared"
         );
         assert!(
-            !restored.assignments[&0].accept_stale,
+            !restored.assignments[&DriveNumber::new(0)].accept_stale,
             "acceptance of stale drives must not be restored"
         );
     }

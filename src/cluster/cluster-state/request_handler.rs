@@ -8,6 +8,7 @@ use futures_util::future::BoxFuture;
 use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use proto::raft::{Request, Response};
 use tokio::time::timeout;
+use types::NodeId;
 
 use crate::error::Error;
 use crate::handle::ClusterState;
@@ -52,7 +53,7 @@ impl ClusterState {
     /// committed, and is safe to resend.
     pub fn handle_request(
         &self,
-        from: u64,
+        from: NodeId,
         request: Request,
     ) -> BoxFuture<'_, Result<Response, Error>> {
         Box::pin(self.handle_request_inner(from, request))
@@ -60,7 +61,7 @@ impl ClusterState {
 
     async fn handle_request_inner(
         &self,
-        from: u64,
+        from: NodeId,
         mut request: Request,
     ) -> Result<Response, Error> {
         let malformed = || Error::Rejected("malformed request");
@@ -76,7 +77,7 @@ impl ClusterState {
 
     /// Checks the sender and recipient of a request from a leader or candidate, and that Raft can
     /// process it.
-    fn check_raft_rpc(&self, from: u64, request: &RaftRequest) -> Result<(), Error> {
+    fn check_raft_rpc(&self, from: NodeId, request: &RaftRequest) -> Result<(), Error> {
         let (recipient, vote) = match request {
             RaftRequest::Append(to, append) => (to, append.vote),
             RaftRequest::Snapshot(to, chunk) => (to, chunk.vote),
@@ -129,7 +130,7 @@ impl ClusterState {
         }
     }
 
-    async fn dispatch(&self, from: u64, request: RaftRequest) -> Result<RaftResponse, Error> {
+    async fn dispatch(&self, from: NodeId, request: RaftRequest) -> Result<RaftResponse, Error> {
         let time_limit = self.scaled(HANDLER_TIMEOUT);
         Ok(match request {
             RaftRequest::Propose(_) | RaftRequest::Barrier if self.machine.lacks_drives() => {

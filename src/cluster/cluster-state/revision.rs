@@ -9,6 +9,7 @@ use drive::FormatLevel;
 use s3_types::ABSENT_REVISION;
 use serde::Serialize;
 use stored_types::tenants::Scope;
+use types::Epoch;
 
 use crate::buckets::Bucket;
 use crate::command::Command;
@@ -48,7 +49,7 @@ fn digest(value: &impl Serialize) -> String {
 fn bucket_revision(bucket: &Bucket) -> String {
     let mut settings = bucket.clone();
     settings.deleting = false;
-    settings.closed_epoch = 0;
+    settings.closed_epoch = Epoch::ZERO;
     settings.charged_to = None;
     let replication = settings.replication.take().unwrap_or_default();
     let targets = Vec::from_iter(replication.targets.iter().map(|target| {
@@ -76,7 +77,7 @@ impl State {
             Subject::User(name) => identities.users.get(name).map(|user| {
                 let access = (user.enabled, &user.policies, &user.groups);
                 let digest = digest(&(access, user.changed_ms));
-                format!("{:x}.{digest}", user.sessions_since)
+                format!("{:x}.{digest}", user.sessions_since.as_u64())
             }),
             Subject::Group(name) => identities.groups.get(name).map(|group| {
                 let members = Vec::from_iter(identities.members(name));
@@ -84,7 +85,7 @@ impl State {
             }),
             Subject::Policy(name) => {
                 let stored = identities.policies.get(name).map(|policy| policy.revision);
-                let revision = stored.or_else(|| auth::built_in(name).map(|_| 0));
+                let revision = stored.or_else(|| auth::built_in(name).map(|_| Epoch::ZERO));
                 revision.map(|revision| digest(&revision))
             }
             Subject::ServiceAccount(name) => {

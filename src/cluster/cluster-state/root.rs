@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use futures_util::future::BoxFuture;
 use serde::{Deserialize, Serialize};
-use types::Epoch;
+use types::{Epoch, NodeId};
 
 use crate::command::Command;
 use crate::command_error::CommandError;
@@ -22,7 +22,7 @@ const REVOKED_ROOTS_MAX: usize = 4096;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RootVotes {
     /// What each node presented at its last start.
-    presented: BTreeMap<u64, Credential>,
+    presented: BTreeMap<NodeId, Credential>,
     /// The last credential that a majority presented.
     agreed: Option<Credential>,
     /// The credential that was in effect while `agreed` was a revoked one. Rolling the
@@ -78,7 +78,7 @@ impl State {
     }
 
     /// Whether `credential` is not revoked and differs from what `node` presented last.
-    pub fn is_root_newly_configured(&self, node: u64, credential: &Credential) -> bool {
+    pub fn is_root_newly_configured(&self, node: NodeId, credential: &Credential) -> bool {
         !self.is_root_revoked(credential)
             && self.root_votes.presented.get(&node) != Some(credential)
     }
@@ -104,9 +104,7 @@ impl State {
     ) -> Result<Option<Credential>, CommandError> {
         if self.root.is_some() && self.root != next {
             let revoke = IdentityChange::RevokeSessions { owner: None };
-            self.identities
-                .make_mut()
-                .apply(&revoke, epoch.as_u64(), 0)?;
+            self.identities.make_mut().apply(&revoke, epoch, 0)?;
         }
         Ok(std::mem::replace(&mut self.root, next))
     }
@@ -115,14 +113,14 @@ impl State {
     pub(crate) fn present_root(
         &mut self,
         epoch: Epoch,
-        node: u64,
+        node: NodeId,
         credential: &Credential,
-        electorate: &BTreeSet<u64>,
+        electorate: &BTreeSet<NodeId>,
     ) -> Result<(), CommandError> {
         let votes = &mut self.root_votes;
         votes.presented.insert(node, credential.clone());
         let decides_alone = std::mem::take(&mut votes.recovered) || self.root.is_none();
-        let agrees = |node: &&u64| votes.presented.get(node) == Some(credential);
+        let agrees = |node: &&NodeId| votes.presented.get(node) == Some(credential);
         if !decides_alone && 2 * electorate.iter().filter(agrees).count() <= electorate.len() {
             return Ok(());
         }
@@ -196,9 +194,14 @@ mod tests {
 
     /// Starts `node` of a cluster of `nodes` with a password; returns the one in effect.
     fn start(state: &mut State, node: u64, nodes: u64, secret: &str) -> String {
-        let electorate = (1..=nodes).collect();
+        let electorate = (1..=nodes).map(NodeId::new).collect();
         state
-            .present_root(Epoch::new(0, 1), node, &credential(secret), &electorate)
+            .present_root(
+                Epoch::new(0, 1),
+                NodeId::new(node),
+                &credential(secret),
+                &electorate,
+            )
             .unwrap();
         state.root.clone().unwrap().secret_key
     }
@@ -208,21 +211,25 @@ mod tests {
         let present = |node, secret| Command::PresentRoot {
             node,
             credential: credential(secret),
-            electorate: [1, 2, 3].into(),
+            electorate: [1, 2, 3].map(NodeId::new).into(),
         };
         let mut state = State::default();
         let steps = [
-            (present(1, "first"), 0),
-            (present(2, "first"), 0),
-            (present(1, "second"), 0),
-            (present(2, "second"), 4),
-            (present(3, "second"), 4),
+            (present(NodeId::new(1), "first"), 0),
+            (present(NodeId::new(2), "first"), 0),
+            (present(NodeId::new(1), "second"), 0),
+            (present(NodeId::new(2), "second"), 4),
+            (present(NodeId::new(3), "second"), 4),
             (set("third", Some("first")), 4),
             (set("third", Some("second")), 7),
         ];
         for (index, (command, ended_at)) in (1..).zip(steps) {
             let _ = state.apply(index, &command);
-            assert_eq!(state.identities.sessions_since, ended_at, "entry {index}");
+            assert_eq!(
+                state.identities.sessions_since.as_u64(),
+                ended_at,
+                "entry {index}"
+            );
         }
     }
 

@@ -16,7 +16,7 @@ use crate::state::State;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StandbyAccess {
     /// The epoch of the latest change that may have taken access away.
-    pub changed: u64,
+    pub changed: Epoch,
     /// The latest copy.
     pub copied: AccessCopy,
 }
@@ -25,7 +25,7 @@ pub struct StandbyAccess {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AccessCopy {
     /// [`StandbyAccess::changed`] at its start.
-    pub epoch: u64,
+    pub epoch: Epoch,
     /// When it started, in Unix milliseconds.
     pub started_ms: u64,
     /// Whether the primary has turned on the standby's `limits block_public_access`.
@@ -80,8 +80,8 @@ impl State {
             } => {}
             // The former primary is the origin of everything so far.
             Command::Sites(SiteChange::LinkToPrimary { .. }) if site.was_equal => {
-                site.access.changed = epoch.as_u64();
-                site.access.copied.epoch = epoch.as_u64();
+                site.access.changed = epoch;
+                site.access.copied.epoch = epoch;
             }
             Command::Identity { .. }
             | Command::Settings { .. }
@@ -97,7 +97,7 @@ impl State {
             | Command::RotateSecret(_)
             | Command::RaiseFormatLevel { .. }
             | Command::Sites(SiteChange::SetStandby(_) | SiteChange::LinkToPrimary { .. }) => {
-                site.access.changed = epoch.as_u64();
+                site.access.changed = epoch;
             }
             _ => {}
         }

@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 
 use drive::FormatLevel;
 use serde::{Deserialize, Serialize};
-use types::Epoch;
+use types::{Epoch, NodeId};
 
 use crate::built_in_keys::KeyMaterial;
 use crate::command::Command;
@@ -59,9 +59,9 @@ pub struct SecretState {
     /// Whether a restore or recovery has brought back credentials from before that secret.
     pub has_older_credentials: bool,
     /// The nodes that were removed or lost before the last rotation.
-    excluded: BTreeSet<(u64, Departure)>,
+    excluded: BTreeSet<(NodeId, Departure)>,
     /// The nodes that were replaced since the last rotation.
-    replaced: BTreeSet<u64>,
+    replaced: BTreeSet<NodeId>,
     /// The latest installations of each node. Unlike the Raft membership, they outlast a recovery.
     installations: BTreeSet<MemberId>,
 }
@@ -115,14 +115,14 @@ impl State {
     }
 
     /// Returns the nodes that have left the cluster with the current secret.
-    pub fn departed_nodes(&self) -> BTreeSet<(u64, Departure)> {
+    pub fn departed_nodes(&self) -> BTreeSet<(NodeId, Departure)> {
         let mut departed = &self.absent_nodes() - &self.secret.excluded;
         let replaced = self.secret.replaced.iter();
         departed.extend(replaced.map(|node| (*node, Departure::Replaced)));
         departed
     }
 
-    fn absent_nodes(&self) -> BTreeSet<(u64, Departure)> {
+    fn absent_nodes(&self) -> BTreeSet<(NodeId, Departure)> {
         let nodes = BTreeSet::from_iter(self.layout.drives.iter().map(|drive| drive.node));
         let departure = |node| {
             let lost = self.is_node_lost(node).then_some(Departure::Lost);
@@ -153,7 +153,7 @@ impl State {
             secret.installations.retain(|known| !is_obsolete(known));
             secret.installations.insert(member);
         }
-        let has_returned = |(node, departure): &&(u64, Departure)| {
+        let has_returned = |(node, departure): &&(NodeId, Departure)| {
             *departure == Departure::Lost && !self.is_node_lost(*node)
         };
         let returned = self.secret.excluded.iter().filter(has_returned);
@@ -201,7 +201,7 @@ mod tests {
         State {
             root: Some(root("old")),
             format_level: FormatLevel::V10,
-            layout: Layout::new(3, 1, [1, 2, 3]).into(),
+            layout: Layout::new(3, 1, [1, 2, 3].map(NodeId::new)).into(),
             ..State::default()
         }
     }
@@ -262,7 +262,7 @@ mod tests {
     #[test]
     fn departed_nodes_are_reported_until_the_next_rotation() {
         let mut state = three_nodes();
-        track(&mut state, &[1, 2, MemberId::placeholder(3).0]);
+        track(&mut state, &[1, 2, MemberId::placeholder(NodeId::new(3)).0]);
         track(&mut state, &[1, 2, 3]);
         assert_eq!(state.departed_nodes(), BTreeSet::new());
         // A recovery on node 2 comes between the two installations of node 1.
@@ -271,7 +271,10 @@ mod tests {
         state.layout.make_mut().drives[1].is_lost = true;
         state.layout.make_mut().drives[2].role = DriveRole::Removed;
         let departures = [Departure::Replaced, Departure::Lost, Departure::Removed];
-        assert_eq!(state.departed_nodes(), (1..).zip(departures).collect());
+        assert_eq!(
+            state.departed_nodes(),
+            (1..).map(NodeId::new).zip(departures).collect()
+        );
 
         state.apply(1, &rotation(5, "old", "new")).unwrap();
         track(&mut state, &[1 << 16 | 1, 2]);
@@ -282,7 +285,10 @@ mod tests {
             state.layout.make_mut().drives[1].is_lost = is_lost;
             track(&mut state, &[1 << 16 | 1, 2]);
         }
-        assert_eq!(state.departed_nodes(), [(2, Departure::Lost)].into());
+        assert_eq!(
+            state.departed_nodes(),
+            [(NodeId::new(2), Departure::Lost)].into()
+        );
     }
 
     #[test]

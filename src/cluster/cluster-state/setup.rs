@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use types::NodeId;
 
 /// The replicated record of setup files.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -13,7 +14,7 @@ pub struct SetupRecord {
     /// The content that a node last began to apply, unless other content has finished since.
     started: Option<String>,
     /// The content that each node last applied or adopted.
-    handled: BTreeMap<u64, String>,
+    handled: BTreeMap<NodeId, String>,
 }
 
 /// What a node does with its setup file.
@@ -44,7 +45,7 @@ impl SetupRecord {
     }
 
     /// Decides what `node` does with a file whose content has `digest`.
-    pub fn decide(&self, node: u64, digest: &str) -> SetupAction {
+    pub fn decide(&self, node: NodeId, digest: &str) -> SetupAction {
         if self.handled.get(&node).is_some_and(|last| last == digest) {
             SetupAction::Skip
         } else if self.applied.as_deref() == Some(digest) {
@@ -54,7 +55,7 @@ impl SetupRecord {
         }
     }
 
-    pub(crate) fn record(&mut self, node: u64, digest: &str, progress: SetupProgress) {
+    pub(crate) fn record(&mut self, node: NodeId, digest: &str, progress: SetupProgress) {
         match progress {
             SetupProgress::Started => {
                 // If the attempt fails halfway, going back to the previous file must apply it again.
@@ -87,7 +88,7 @@ mod tests {
             .iter()
             .chain(events)
         {
-            record.record(*node, digest, *progress);
+            record.record(NodeId::new(*node), digest, *progress);
         }
         record
     }
@@ -99,16 +100,19 @@ mod tests {
             (1, "new", Applied),
             (2, "old", Adopted),
         ]);
-        assert_eq!(record.decide(1, "new"), Skip, "restart");
-        assert_eq!(record.decide(2, "old"), Skip, "outdated file");
-        assert_eq!(record.decide(2, "new"), Adopt, "late update");
-        assert_eq!(record.decide(3, "new"), Adopt, "new node");
-        assert_eq!(record.decide(1, "old"), Apply, "rollback");
+        assert_eq!(record.decide(NodeId::new(1), "new"), Skip, "restart");
+        assert_eq!(record.decide(NodeId::new(2), "old"), Skip, "outdated file");
+        assert_eq!(record.decide(NodeId::new(2), "new"), Adopt, "late update");
+        assert_eq!(record.decide(NodeId::new(3), "new"), Adopt, "new node");
+        assert_eq!(record.decide(NodeId::new(1), "old"), Apply, "rollback");
     }
 
     #[test]
     fn rollback_after_a_partial_attempt_is_applied() {
-        assert_eq!(record(&[(1, "new", Started)]).decide(1, "old"), Apply);
+        assert_eq!(
+            record(&[(1, "new", Started)]).decide(NodeId::new(1), "old"),
+            Apply
+        );
     }
 
     #[test]
@@ -120,7 +124,7 @@ mod tests {
                 (1, other, Applied),
                 (2, "new", Applied),
             ]);
-            assert_eq!(record.decide(3, "new"), action);
+            assert_eq!(record.decide(NodeId::new(3), "new"), action);
         }
     }
 }

@@ -9,7 +9,7 @@ use layout::{Layout, LayoutChange};
 use rollout::RolloutState;
 use serde::{Deserialize, Serialize};
 use stored_types::tenants::{RateLimit, RateLimits, Scope};
-use types::{Epoch, Slot};
+use types::{DriveNumber, Epoch, NodeId, Slot};
 
 use crate::buckets::Bucket;
 use crate::bulk_jobs::BulkJobs;
@@ -36,7 +36,7 @@ use crate::sites::Sites;
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct PositionedDrive {
     /// The drive's number in the layout.
-    pub number: u16,
+    pub number: DriveNumber,
     /// The drive's id, in UUID form.
     pub drive: String,
 }
@@ -49,7 +49,7 @@ pub struct DriveAssignment {
     pub drive: String,
     /// The epoch of the drive's admission. The highest one is the membership epoch (commit rule 10,
     /// drive admission).
-    pub admitted_epoch: u64,
+    pub admitted_epoch: Epoch,
     /// Whether the drive counts toward quorum. `false` while it is being rebuilt.
     pub in_quorum: bool,
     /// Whether an operator accepted the drive although it lost acknowledged writes. Applies only to
@@ -61,19 +61,12 @@ pub struct DriveAssignment {
 /// The lease of a slot.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lease {
-    /// The leaseholder's node, or 0 if the slot is unassigned.
-    pub node: u64,
+    /// The leaseholder's node, or [`NodeId::NONE`] if the slot is unassigned.
+    pub node: NodeId,
     /// The random ID of the leaseholder's process.
     pub incarnation: u64,
-    /// The packed epoch of the grant.
-    grant_epoch: u64,
-}
-
-impl Lease {
-    /// Returns the epoch of the grant.
-    pub fn epoch(&self) -> Epoch {
-        Epoch::from_u64(self.grant_epoch)
-    }
+    /// The epoch of the grant.
+    pub grant_epoch: Epoch,
 }
 
 /// The complete replicated state of a deployment.
@@ -84,7 +77,7 @@ pub struct State {
     /// The generation, which increases with every restore or forced recovery.
     pub generation: u16,
     /// The drive assignments, by drive number.
-    pub assignments: BTreeMap<u16, DriveAssignment>,
+    pub assignments: BTreeMap<DriveNumber, DriveAssignment>,
     /// The root credential.
     pub root: Option<Credential>,
     /// Root credentials that a rotation revoked. The environment cannot reinstate them.
@@ -290,13 +283,12 @@ impl State {
         Ok(())
     }
 
-    fn grant_all(&mut self, epoch: Epoch, node: u64, incarnation: u64) {
-        let grant_epoch = epoch.as_u64();
+    fn grant_all(&mut self, epoch: Epoch, node: NodeId, incarnation: u64) {
         self.leases = vec![
             Lease {
                 node,
                 incarnation,
-                grant_epoch
+                grant_epoch: epoch
             };
             usize::from(Slot::COUNT)
         ];
@@ -333,9 +325,9 @@ impl State {
     }
 
     /// Returns the epoch at which a drive was last admitted.
-    pub fn admission_epoch(&self, number: u16) -> Epoch {
+    pub fn admission_epoch(&self, number: DriveNumber) -> Epoch {
         let assignment = self.assignments.get(&number);
-        Epoch::from_u64(assignment.map_or(0, |assigned| assigned.admitted_epoch))
+        assignment.map_or(Epoch::ZERO, |assigned| assigned.admitted_epoch)
     }
 
     /// Returns the epoch of the latest drive admission.
@@ -344,7 +336,7 @@ impl State {
             .assignments
             .values()
             .map(|assigned| assigned.admitted_epoch);
-        Epoch::from_u64(epochs.max().unwrap_or(0))
+        epochs.max().unwrap_or_default()
     }
 
     fn bootstrap(
@@ -359,11 +351,11 @@ impl State {
         }
         deployment.clone_into(&mut self.deployment);
         self.layout = layout.clone().into();
-        self.layout.make_mut().revision = epoch.as_u64();
+        self.layout.make_mut().revision = epoch;
         for positioned in drives {
             let assignment = DriveAssignment {
                 drive: positioned.drive.clone(),
-                admitted_epoch: epoch.as_u64(),
+                admitted_epoch: epoch,
                 in_quorum: true,
                 accept_stale: false,
             };
@@ -373,28 +365,28 @@ impl State {
     }
 
     /// Gives the leases of `slots` a new epoch without changing the leaseholders.
-    pub(crate) fn renew_leases(&mut self, epoch: Epoch, slots: &[u16]) {
+    pub(crate) fn renew_leases(&mut self, epoch: Epoch, slots: &[Slot]) {
         for slot in slots {
-            if let Some(lease) = self.leases.get_mut(usize::from(*slot)) {
-                lease.grant_epoch = epoch.as_u64();
+            if let Some(lease) = self.leases.get_mut(slot.stored_index()) {
+                lease.grant_epoch = epoch;
             }
         }
     }
 
     fn grant_leases(&mut self, epoch: Epoch, grants: &[LeaseGrant]) {
         let unassigned = Lease {
-            node: 0,
+            node: NodeId::NONE,
             incarnation: 0,
-            grant_epoch: 0,
+            grant_epoch: Epoch::ZERO,
         };
         self.leases.resize(usize::from(Slot::COUNT), unassigned);
         for grant in grants {
             for slot in &grant.slots {
-                if let Some(lease) = self.leases.get_mut(usize::from(*slot)) {
+                if let Some(lease) = self.leases.get_mut(slot.stored_index()) {
                     *lease = Lease {
                         node: grant.node,
                         incarnation: grant.incarnation,
-                        grant_epoch: epoch.as_u64(),
+                        grant_epoch: epoch,
                     };
                 }
             }
@@ -407,7 +399,7 @@ impl State {
         positioned: &PositionedDrive,
     ) -> Result<(), CommandError> {
         let number = positioned.number;
-        let is_elsewhere = |(other, assignment): (&u16, &DriveAssignment)| {
+        let is_elsewhere = |(other, assignment): (&DriveNumber, &DriveAssignment)| {
             *other != number && assignment.drive == positioned.drive
         };
         if self.assignments.iter().any(is_elsewhere) {
@@ -415,7 +407,7 @@ impl State {
         }
         let assignment = DriveAssignment {
             drive: positioned.drive.clone(),
-            admitted_epoch: epoch.as_u64(),
+            admitted_epoch: epoch,
             in_quorum: false,
             accept_stale: false,
         };
@@ -428,7 +420,7 @@ impl State {
         if self.may_lack_drives() {
             self.assignments.entry(number).or_insert(DriveAssignment {
                 drive: String::new(),
-                admitted_epoch: 0,
+                admitted_epoch: Epoch::ZERO,
                 in_quorum: true,
                 accept_stale: false,
             });
@@ -455,11 +447,11 @@ mod tests {
         let mut state = State::default();
         let assignment = DriveAssignment {
             drive: "a".to_owned(),
-            admitted_epoch: 7,
+            admitted_epoch: Epoch::from_u64(7),
             in_quorum: true,
             accept_stale: true,
         };
-        state.assignments.insert(2, assignment);
+        state.assignments.insert(DriveNumber::new(2), assignment);
         let image = serde_json::to_vec(&state).unwrap();
         assert_eq!(serde_json::from_slice::<State>(&image).unwrap(), state);
     }
@@ -468,9 +460,9 @@ mod tests {
     fn lease_changes_only_listed_slots() {
         let lease = |node, slots: &[u16]| Command::GrantLeases {
             grants: vec![LeaseGrant {
-                node,
+                node: NodeId::new(node),
                 incarnation: node + 100,
-                slots: slots.to_vec(),
+                slots: slots.iter().copied().map(Slot::from_stored).collect(),
             }],
         };
         let mut state = State::default();
@@ -478,7 +470,7 @@ mod tests {
         state.apply(6, &lease(2, &[3, 1023, 1024])).unwrap();
         let lease_of = |slot: usize| {
             let lease = state.leases[slot];
-            (lease.node, lease.incarnation, lease.epoch())
+            (lease.node.as_u64(), lease.incarnation, lease.grant_epoch)
         };
         assert_eq!(state.leases.len(), usize::from(Slot::COUNT));
         assert_eq!(lease_of(0), (1, 101, Epoch::new(0, 5)));
@@ -490,7 +482,7 @@ mod tests {
     #[test]
     fn admission_raises_membership_epoch() {
         let positioned = |number, drive: &str| PositionedDrive {
-            number,
+            number: DriveNumber::new(number),
             drive: drive.into(),
         };
         let drives = vec![positioned(0, "a"), positioned(1, "b"), positioned(2, "c")];
@@ -514,8 +506,8 @@ mod tests {
             )
             .unwrap();
         assert_eq!(state.membership_epoch(), Epoch::new(0, 9));
-        assert_eq!(state.admission_epoch(2), Epoch::new(0, 1));
-        assert!(!state.assignments[&1].in_quorum);
+        assert_eq!(state.admission_epoch(DriveNumber::new(2)), Epoch::new(0, 1));
+        assert!(!state.assignments[&DriveNumber::new(1)].in_quorum);
         assert_eq!(
             state.apply(
                 10,
@@ -533,7 +525,7 @@ mod tests {
                 },
             )
             .unwrap();
-        assert!(state.assignments[&1].in_quorum);
+        assert!(state.assignments[&DriveNumber::new(1)].in_quorum);
         assert_eq!(
             state.apply(
                 12,

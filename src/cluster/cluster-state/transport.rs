@@ -17,6 +17,7 @@ use openraft::{BasicNode, OptionalSend};
 use parking_lot::Mutex;
 use proto::Message;
 use proto::raft::{FetchImageResponse, ProbeResponse, Request, Response};
+use types::NodeId;
 
 use crate::command::Command;
 use crate::dedup::ApplyResult;
@@ -51,10 +52,10 @@ pub type TransportFuture =
 pub trait RaftTransport: Send + Sync + 'static {
     /// Sends a request to node `to`, which must pass it to
     /// [`ClusterState::handle_request`](crate::ClusterState::handle_request).
-    fn call(&self, to: u64, request: Request, time_limit: Duration) -> TransportFuture;
+    fn call(&self, to: NodeId, request: Request, time_limit: Duration) -> TransportFuture;
 
     /// Returns a count that rises whenever a packet to the node is lost, if the transport has one.
-    fn lost_packets(&self, _to: u64) -> u32 {
+    fn lost_packets(&self, _to: NodeId) -> u32 {
         0
     }
 }
@@ -74,7 +75,7 @@ pub enum RaftTransportError {
 pub(crate) struct NoTransport;
 
 impl RaftTransport for NoTransport {
-    fn call(&self, _to: u64, _request: Request, _time_limit: Duration) -> TransportFuture {
+    fn call(&self, _to: NodeId, _request: Request, _time_limit: Duration) -> TransportFuture {
         let error =
             RaftTransportError::Unreachable("a single-node deployment has no peers".to_owned());
         Box::pin(std::future::ready(Err(error)))
@@ -97,7 +98,7 @@ impl<G: Fn() -> u16> GenerationTransport<G> {
 }
 
 impl<G: Fn() -> u16 + Send + Sync + 'static> RaftTransport for GenerationTransport<G> {
-    fn call(&self, to: u64, mut request: Request, time_limit: Duration) -> TransportFuture {
+    fn call(&self, to: NodeId, mut request: Request, time_limit: Duration) -> TransportFuture {
         *request.generation_mut() = (self.generation)().into();
         self.transport.call(to, request, time_limit)
     }
@@ -186,7 +187,7 @@ pub(crate) enum RaftResponse {
 #[derive(Clone)]
 pub(crate) struct RaftClient {
     pub(crate) transport: Arc<dyn RaftTransport>,
-    pub(crate) to: u64,
+    pub(crate) to: NodeId,
 }
 
 fn unexpected_response() -> RaftTransportError {

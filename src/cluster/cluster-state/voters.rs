@@ -16,6 +16,7 @@ use layout::Labels;
 use openraft::{BasicNode, ChangeMembers};
 use support::tick;
 use tokio::time::{Instant, sleep, timeout};
+use types::NodeId;
 
 use crate::error::Error;
 use crate::handle::{ClusterState, ClusterStateConfig, NodeConfig};
@@ -49,7 +50,7 @@ const WARN_INTERVAL: Duration = Duration::from_secs(5);
 /// Waits until enough peers can supply the state. A node calls this before it discards its own
 /// records, because the state would be lost if all nodes did so at once.
 pub(crate) async fn wait_for_peer_quorum(config: &ClusterStateConfig) {
-    let mut peers: Vec<u64> = config.nodes.keys().copied().collect();
+    let mut peers: Vec<NodeId> = config.nodes.keys().copied().collect();
     peers.retain(|node| *node != config.node);
     let mut warned = Instant::now();
     while !can_supply_state(
@@ -94,20 +95,20 @@ pub(crate) async fn membership_loop(cluster_state: Weak<ClusterState>) {
 }
 
 /// The offline nodes, and when each was first seen offline.
-type OfflineSince = BTreeMap<u64, Instant>;
+type OfflineSince = BTreeMap<NodeId, Instant>;
 
 /// Returns the first members of a new group, if a majority of the `initial_voters` has responded.
 ///
 /// Two nodes may obtain different results. Their quorums still overlap, because both sets have one
 /// member for each node, and a placeholder never votes.
 fn initial_members(
-    initial_voters: &BTreeSet<u64>,
-    nodes: &BTreeMap<u64, PeerRaftStatus>,
+    initial_voters: &BTreeSet<NodeId>,
+    nodes: &BTreeMap<NodeId, PeerRaftStatus>,
 ) -> Option<BTreeMap<MemberId, BasicNode>> {
     let present = initial_voters
         .iter()
         .filter(|node| nodes.contains_key(node));
-    let member = |node: &u64| {
+    let member = |node: &NodeId| {
         let member = nodes.get(node).map(|status| status.member);
         (
             member.unwrap_or(MemberId::placeholder(*node)),
@@ -120,15 +121,15 @@ fn initial_members(
 
 impl ClusterState {
     /// Returns the voters of a new group. The leader adds other nodes later.
-    fn initial_voters(&self) -> BTreeSet<u64> {
+    fn initial_voters(&self) -> BTreeSet<NodeId> {
         let ranked = rank_candidates(self.nodes().iter());
         ranked.into_iter().take(VOTERS_MAX).collect()
     }
 
     fn update_offline(&self, before: &OfflineSince) -> OfflineSince {
         let live = (self.live_nodes)();
-        let is_offline = |node: &&u64| **node != self.node && !live.contains(node);
-        let since = |node: &u64| before.get(node).copied().unwrap_or_else(Instant::now);
+        let is_offline = |node: &&NodeId| **node != self.node && !live.contains(node);
+        let since = |node: &NodeId| before.get(node).copied().unwrap_or_else(Instant::now);
         let nodes = self.nodes();
         let offline = nodes.keys().filter(is_offline);
         offline.map(|node| (*node, since(node))).collect()
@@ -136,14 +137,15 @@ impl ClusterState {
 
     /// Returns the nodes selected by `include` that may be voters, best first. Nodes that have only
     /// draining drives are skipped, because they may be removed, and so are lost nodes.
-    fn voter_candidates(&self, include: impl Fn(&u64) -> bool) -> Vec<u64> {
+    fn voter_candidates(&self, include: impl Fn(&NodeId) -> bool) -> Vec<NodeId> {
         let state = self.view();
         let nodes = self.nodes();
         let eligible = nodes
             .iter()
             .filter(|(number, _)| include(number) && !state.is_node_transient(**number));
         let ranked = without_lost(rank_candidates(eligible), |node| state.is_node_lost(node));
-        let labeled = |node: &u64| (*node, state.node_labels(*node).cloned().unwrap_or_default());
+        let labeled =
+            |node: &NodeId| (*node, state.node_labels(*node).cloned().unwrap_or_default());
         let labeled = Vec::from_iter(ranked.iter().map(labeled));
         let eligible = if labeled
             .iter()
@@ -183,7 +185,7 @@ impl ClusterState {
             self.machine.save_seen_cluster().await?;
             self.has_seen_cluster.store(true, Ordering::SeqCst);
         } else if let Some(members) = initial_members(&initial_voters, &nodes) {
-            let goes_first = |(node, status): &(&u64, &PeerRaftStatus)| {
+            let goes_first = |(node, status): &(&NodeId, &PeerRaftStatus)| {
                 **node < self.node || status.last.is_some()
             };
             let delay = nodes
@@ -237,7 +239,7 @@ impl ClusterState {
     }
 
     /// Returns a node's address for messages, or its number if it is not configured.
-    pub(crate) fn node_address(&self, node: u64) -> String {
+    pub(crate) fn node_address(&self, node: NodeId) -> String {
         match self.nodes().get(&node) {
             Some(config) if !config.address.is_empty() => config.address.clone(),
             _ => format!("node {node}"),
@@ -245,12 +247,12 @@ impl ClusterState {
     }
 
     /// Returns the [`Self::node_address`] of each node.
-    pub(crate) fn node_addresses(&self, nodes: &BTreeSet<u64>) -> Vec<String> {
+    pub(crate) fn node_addresses(&self, nodes: &BTreeSet<NodeId>) -> Vec<String> {
         nodes.iter().map(|node| self.node_address(*node)).collect()
     }
 
     /// Returns the installation that responds at a node's address, and whether it can vote.
-    fn installation(&self, node: u64) -> Option<(MemberId, bool)> {
+    fn installation(&self, node: NodeId) -> Option<(MemberId, bool)> {
         if node == self.node {
             return Some((self.member, true));
         }
@@ -317,7 +319,7 @@ impl ClusterState {
     fn choose_voters(
         &self,
         voters: &BTreeSet<MemberId>,
-        ready: &BTreeMap<u64, MemberId>,
+        ready: &BTreeMap<NodeId, MemberId>,
         offline: &OfflineSince,
     ) -> BTreeSet<MemberId> {
         let by_node = BTreeMap::from_iter(voters.iter().map(|voter| (voter.node(), *voter)));
@@ -325,12 +327,13 @@ impl ClusterState {
         let candidates = self.voter_candidates(|_| true);
         let mut next = next_voters(&nodes, &candidates, |node| ready.contains_key(node));
         if next == nodes && candidates.len() > VOTERS_MAX {
-            let is_eligible = |node: &u64| {
+            let is_eligible = |node: &NodeId| {
                 offline
                     .get(node)
                     .is_none_or(|since| since.elapsed() < VOTER_OFFLINE_MAX)
             };
-            let is_healthy = |node: &u64| !offline.contains_key(node) && ready.contains_key(node);
+            let is_healthy =
+                |node: &NodeId| !offline.contains_key(node) && ready.contains_key(node);
             next = swap_voter(&nodes, &self.voter_candidates(is_eligible), is_healthy);
         }
         if !has_live_majority(&next, |node| !offline.contains_key(node)) {
@@ -343,15 +346,15 @@ impl ClusterState {
 
 /// Orders nodes by preference as voters: the first of each host, then the second, so that a host
 /// failure costs few votes.
-fn rank_candidates<'a>(nodes: impl Iterator<Item = (&'a u64, &'a NodeConfig)>) -> Vec<u64> {
+fn rank_candidates<'a>(nodes: impl Iterator<Item = (&'a NodeId, &'a NodeConfig)>) -> Vec<NodeId> {
     let mut hosts: BTreeMap<&str, usize> = BTreeMap::new();
-    let rank = |(node, config): (&u64, &'a NodeConfig)| {
+    let rank = |(node, config): (&NodeId, &'a NodeConfig)| {
         let host = config.address.rsplit_once(':').map_or("", |(host, _)| host);
         let count = hosts.entry(host).or_default();
         *count += 1;
         (*count, *node)
     };
-    let ranked: BTreeSet<(usize, u64)> = nodes.map(rank).collect();
+    let ranked: BTreeSet<(usize, NodeId)> = nodes.map(rank).collect();
     ranked.into_iter().map(|(_, node)| node).collect()
 }
 
@@ -359,7 +362,7 @@ fn rank_candidates<'a>(nodes: impl Iterator<Item = (&'a u64, &'a NodeConfig)>) -
 ///
 /// Returns all candidates if fewer than [`FAULT_TOLERANT_VOTERS_MIN`] would remain. The return of
 /// a lost node can then still restore a majority.
-fn without_lost(candidates: Vec<u64>, is_lost: impl Fn(u64) -> bool) -> Vec<u64> {
+fn without_lost(candidates: Vec<NodeId>, is_lost: impl Fn(NodeId) -> bool) -> Vec<NodeId> {
     let remaining = Vec::from_iter(candidates.iter().copied().filter(|node| !is_lost(*node)));
     if remaining.len() >= FAULT_TOLERANT_VOTERS_MIN {
         remaining
@@ -372,12 +375,12 @@ fn without_lost(candidates: Vec<u64>, is_lost: impl Fn(u64) -> bool) -> Vec<u64>
 ///
 /// With three or more zones, or else racks, it then drops candidates until none of these domains
 /// holds half of the votes. The others keep a majority when one fails.
-fn spread_over_domains(mut nodes: Vec<(u64, Labels)>) -> Vec<u64> {
+fn spread_over_domains(mut nodes: Vec<(NodeId, Labels)>) -> Vec<NodeId> {
     let same_rack: fn(&Labels, &Labels) -> bool = Labels::eq;
     let same_zone: fn(&Labels, &Labels) -> bool = |one, other| one.zone == other.zone;
     let mut protected = None;
     for is_same in [same_rack, same_zone] {
-        let with_round = |(at, node): (usize, &(u64, Labels))| {
+        let with_round = |(at, node): (usize, &(NodeId, Labels))| {
             let earlier = nodes
                 .iter()
                 .take(at)
@@ -393,7 +396,7 @@ fn spread_over_domains(mut nodes: Vec<(u64, Labels)>) -> Vec<u64> {
     }
     while let Some(is_same) = protected {
         let voters = nodes.iter().take(VOTERS_MAX);
-        let holds_half = |node: &(u64, Labels)| {
+        let holds_half = |node: &(NodeId, Labels)| {
             2 * voters
                 .clone()
                 .filter(|other| is_same(&other.1, &node.1))
@@ -414,11 +417,11 @@ fn spread_over_domains(mut nodes: Vec<(u64, Labels)>) -> Vec<u64> {
 /// Two voters tolerate no failure. While a third candidate catches up, an outgoing voter therefore
 /// keeps its vote. If that one is unplugged, the other two still form a majority.
 fn next_voters(
-    voters: &BTreeSet<u64>,
-    candidates: &[u64],
-    is_caught_up: impl Fn(&u64) -> bool,
-) -> BTreeSet<u64> {
-    let mut next: BTreeSet<u64> = voters.clone();
+    voters: &BTreeSet<NodeId>,
+    candidates: &[NodeId],
+    is_caught_up: impl Fn(&NodeId) -> bool,
+) -> BTreeSet<NodeId> {
+    let mut next: BTreeSet<NodeId> = voters.clone();
     next.retain(|node| candidates.contains(node));
     let free = VOTERS_MAX.saturating_sub(next.len());
     let promotable = candidates
@@ -438,7 +441,7 @@ fn next_voters(
 }
 
 /// Returns whether a change to these voters could commit. Raft stops until it does.
-fn has_live_majority(voters: &BTreeSet<u64>, is_live: impl Fn(&u64) -> bool) -> bool {
+fn has_live_majority(voters: &BTreeSet<NodeId>, is_live: impl Fn(&NodeId) -> bool) -> bool {
     2 * voters.iter().filter(|node| is_live(node)).count() > voters.len()
 }
 
@@ -447,11 +450,11 @@ fn has_live_majority(voters: &BTreeSet<u64>, is_live: impl Fn(&u64) -> bool) -> 
 /// An offline node thus loses its vote and regains it on return, which keeps the votes from
 /// collecting on a few hosts. The number of healthy voters never decreases.
 fn swap_voter(
-    voters: &BTreeSet<u64>,
-    candidates: &[u64],
-    is_healthy: impl Fn(&u64) -> bool,
-) -> BTreeSet<u64> {
-    let first: BTreeSet<u64> = candidates.iter().copied().take(VOTERS_MAX).collect();
+    voters: &BTreeSet<NodeId>,
+    candidates: &[NodeId],
+    is_healthy: impl Fn(&NodeId) -> bool,
+) -> BTreeSet<NodeId> {
+    let first: BTreeSet<NodeId> = candidates.iter().copied().take(VOTERS_MAX).collect();
     let promoted = first.difference(voters).find(|node| is_healthy(node));
     let demoted = voters
         .difference(&first)
@@ -468,11 +471,21 @@ fn swap_voter(
 mod tests {
     use super::*;
 
+    fn ids<C: FromIterator<NodeId>>(numbers: impl IntoIterator<Item = u64>) -> C {
+        numbers.into_iter().map(NodeId::new).collect()
+    }
+
+    fn numbers(nodes: impl IntoIterator<Item = NodeId>) -> Vec<u64> {
+        nodes.into_iter().map(NodeId::as_u64).collect()
+    }
+
     #[test]
     fn outgoing_voter_keeps_its_vote_until_a_third_candidate_has_caught_up() {
         let next = |voters: &[u64], lagging: u64| {
-            let voters = voters.iter().copied().collect();
-            Vec::from_iter(next_voters(&voters, &[1, 2, 3], |node| *node != lagging))
+            let voters = ids(voters.iter().copied());
+            numbers(next_voters(&voters, &[1, 2, 3].map(NodeId::new), |node| {
+                node.as_u64() != lagging
+            }))
         };
         assert_eq!(next(&[1, 3, 4], 2), [1, 3, 4]);
         assert_eq!(next(&[1, 3, 4, 5], 2), [1, 3, 4], "both may be unplugged");
@@ -481,68 +494,75 @@ mod tests {
 
     #[test]
     fn demotion_that_leaves_half_of_the_voters_offline_cannot_commit() {
-        let voters = [1, 2, 3].into();
-        let next = next_voters(&voters, &[1, 3], |_| true);
-        assert!(has_live_majority(&voters, |node| *node != 3));
-        assert!(!has_live_majority(&next, |node| *node != 3));
+        let voters = ids([1, 2, 3]);
+        let next = next_voters(&voters, &[1, 3].map(NodeId::new), |_| true);
+        assert!(has_live_majority(&voters, |node| node.as_u64() != 3));
+        assert!(!has_live_majority(&next, |node| node.as_u64() != 3));
     }
 
     #[test]
     fn lost_nodes_are_no_candidates_if_three_others_remain() {
-        assert_eq!(without_lost(vec![1, 2, 3, 4], |node| node == 2), [1, 3, 4]);
-        assert_eq!(without_lost(vec![1, 2, 3], |node| node == 2), [1, 2, 3]);
+        assert_eq!(
+            numbers(without_lost(ids([1, 2, 3, 4]), |node| node.as_u64() == 2)),
+            [1, 3, 4]
+        );
+        assert_eq!(
+            numbers(without_lost(ids([1, 2, 3]), |node| node.as_u64() == 2)),
+            [1, 2, 3]
+        );
     }
 
     #[test]
     fn only_healthy_nodes_are_promoted() {
-        let voters: BTreeSet<u64> = [1, 2, 3, 4, 5, 8, 9].into();
-        let all = Vec::from_iter(1..=9);
-        let swapped =
-            |unhealthy: &[u64]| swap_voter(&voters, &all, |node| !unhealthy.contains(node));
+        let voters: BTreeSet<NodeId> = ids([1, 2, 3, 4, 5, 8, 9]);
+        let all = ids::<Vec<_>>(1..=9);
+        let swapped = |unhealthy: &[u64]| {
+            swap_voter(&voters, &all, |node| !unhealthy.contains(&node.as_u64()))
+        };
         assert_eq!(swapped(&[6, 7, 9]), voters);
-        assert_eq!(swapped(&[6, 9]), [1, 2, 3, 4, 5, 7, 8].into());
-        assert_eq!(swapped(&[1]), [1, 2, 3, 4, 5, 6, 9].into());
+        assert_eq!(swapped(&[6, 9]), ids([1, 2, 3, 4, 5, 7, 8]));
+        assert_eq!(swapped(&[1]), ids([1, 2, 3, 4, 5, 6, 9]));
     }
 
     #[test]
     fn none_of_three_hosts_holds_a_majority() {
         let node = |node: u64| {
             let address = format!("host{}:{}", (node - 1) / 4, 9000 + node);
-            (node, NodeConfig { address })
+            (NodeId::new(node), NodeConfig { address })
         };
-        let nodes: BTreeMap<u64, NodeConfig> = (1..=12).map(node).collect();
-        let voters = next_voters(&[1].into(), &rank_candidates(nodes.iter()), |_| true);
-        assert_eq!(voters, [1, 2, 3, 5, 6, 9, 10].into());
+        let nodes: BTreeMap<NodeId, NodeConfig> = (1..=12).map(node).collect();
+        let voters = next_voters(&ids([1]), &rank_candidates(nodes.iter()), |_| true);
+        assert_eq!(voters, ids([1, 2, 3, 5, 6, 9, 10]));
     }
 
     #[test]
     fn voters_move_to_remaining_candidates() {
-        let set = |nodes: std::ops::RangeInclusive<u64>| nodes.collect::<BTreeSet<u64>>();
-        let all = |_: &u64| true;
+        let set = |nodes: std::ops::RangeInclusive<u64>| ids::<BTreeSet<_>>(nodes);
+        let all = |_: &NodeId| true;
         assert_eq!(
-            next_voters(&set(1..=1), &Vec::from_iter(1..=4), |node| *node < 3),
+            next_voters(&set(1..=1), &ids::<Vec<_>>(1..=4), |node| node.as_u64() < 3),
             set(1..=2)
         );
         assert_eq!(
-            next_voters(&set(1..=4), &Vec::from_iter(1..=9), all),
+            next_voters(&set(1..=4), &ids::<Vec<_>>(1..=9), all),
             set(1..=7)
         );
         assert_eq!(
-            next_voters(&set(1..=7), &Vec::from_iter(1..=9), all),
+            next_voters(&set(1..=7), &ids::<Vec<_>>(1..=9), all),
             set(1..=7)
         );
         assert_eq!(
-            next_voters(&set(1..=7), &Vec::from_iter(5..=8), all),
+            next_voters(&set(1..=7), &ids::<Vec<_>>(5..=8), all),
             set(5..=8)
         );
-        let none = |_: &u64| false;
+        let none = |_: &NodeId| false;
         assert_eq!(
-            next_voters(&set(1..=7), &Vec::from_iter(6..=9), none),
+            next_voters(&set(1..=7), &ids::<Vec<_>>(6..=9), none),
             set(1..=7),
             "too few are ready"
         );
         assert_eq!(
-            next_voters(&set(1..=4), &Vec::from_iter(3..=8), |node| *node < 7),
+            next_voters(&set(1..=4), &ids::<Vec<_>>(3..=8), |node| node.as_u64() < 7),
             set(3..=6)
         );
     }
@@ -566,9 +586,9 @@ mod tests {
                     rack: rack.into(),
                 }
             });
-            let mut voters = spread_over_domains((1..).zip(labels).collect());
+            let mut voters = spread_over_domains((1..).map(NodeId::new).zip(labels).collect());
             voters.truncate(VOTERS_MAX);
-            assert_eq!(voters, expected, "{domains}");
+            assert_eq!(numbers(voters), expected, "{domains}");
         }
     }
 }

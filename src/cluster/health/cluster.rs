@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use admin_types::standby::SiteRole;
 use serde::{Deserialize, Serialize};
+use types::{DriveNumber, NodeId};
 
 use crate::rows::LayoutRows;
 
@@ -17,7 +18,7 @@ pub struct NodeReport {
     /// Whether it holds back S3 requests.
     pub is_frozen: bool,
     /// Its drives that are being rebuilt and are also full, which their state does not show.
-    pub full_drives: Vec<u16>,
+    pub full_drives: Vec<DriveNumber>,
     /// The most shards that an object in its slots is known to lack. Extra parity offsets them.
     pub missing_shards: usize,
     /// The most drives of a row on which objects may lack shards without being tracked. `None` until
@@ -59,7 +60,7 @@ pub enum DriveState {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Observer {
     /// Its ID.
-    pub node: u64,
+    pub node: NodeId,
     /// Whether its cluster state is too stale to authorize requests.
     pub is_isolated: bool,
     /// Whether it cannot commit changes of the cluster state.
@@ -80,13 +81,13 @@ pub struct Cluster {
     /// The state of each drive, by number. A drive beyond the end is offline.
     pub drives: Vec<DriveState>,
     /// The reports of the live nodes, including the observer.
-    pub reports: BTreeMap<u64, NodeReport>,
+    pub reports: BTreeMap<NodeId, NodeReport>,
     /// The Raft voters.
-    pub voters: BTreeSet<u64>,
+    pub voters: BTreeSet<NodeId>,
     /// The drives that store the Raft log.
-    pub raft_drives: Vec<u16>,
+    pub raft_drives: Vec<DriveNumber>,
     /// The nodes that an operator has drained, and may stop at any time.
-    pub drained_nodes: BTreeSet<u64>,
+    pub drained_nodes: BTreeSet<NodeId>,
     /// Whether every slot is leased to a live process.
     pub all_slots_leased: bool,
     /// The node whose view this is.
@@ -96,7 +97,7 @@ pub struct Cluster {
 impl Cluster {
     /// Returns a deployment without faults, in which all nodes vote.
     pub fn healthy(rows: Arc<LayoutRows>) -> Self {
-        let drives = Vec::from_iter((0..).take(rows.drive_count()));
+        let drives = Vec::from_iter(DriveNumber::all().take(rows.drive_count()));
         let nodes = BTreeSet::from_iter(drives.iter().map(|drive| rows.node_of(*drive)));
         Self {
             drives: vec![DriveState::Online; drives.len()],
@@ -105,7 +106,7 @@ impl Cluster {
                 .map(|node| (*node, NodeReport::healthy()))
                 .collect(),
             observer: Observer {
-                node: nodes.first().copied().unwrap_or(0),
+                node: nodes.first().copied().unwrap_or(NodeId::NONE),
                 ..Observer::default()
             },
             voters: nodes,
@@ -128,8 +129,8 @@ impl Cluster {
 
     /// Returns this deployment after the failure of the selected drives.
     #[must_use]
-    pub fn without_drives(mut self, is_failed: impl Fn(u16) -> bool) -> Self {
-        for (drive, state) in (0..).zip(&mut self.drives) {
+    pub fn without_drives(mut self, is_failed: impl Fn(DriveNumber) -> bool) -> Self {
+        for (drive, state) in DriveNumber::all().zip(&mut self.drives) {
             if is_failed(drive) {
                 *state = DriveState::Offline;
             }
@@ -140,7 +141,7 @@ impl Cluster {
     /// Returns this deployment after the selected nodes have stopped. What they have reported about
     /// the objects remains true.
     #[must_use]
-    pub fn without_nodes(mut self, is_stopped: impl Fn(u64) -> bool) -> Self {
+    pub fn without_nodes(mut self, is_stopped: impl Fn(NodeId) -> bool) -> Self {
         for (node, report) in &mut self.reports {
             if is_stopped(*node) {
                 report.lacks_raft_log = true;
@@ -169,12 +170,12 @@ impl Cluster {
         counts.max().unwrap_or(0)
     }
 
-    pub(crate) fn drive(&self, drive: u16) -> DriveState {
+    pub(crate) fn drive(&self, drive: DriveNumber) -> DriveState {
         state_of(&self.drives, drive)
     }
 }
 
-pub(crate) fn state_of(drives: &[DriveState], drive: u16) -> DriveState {
-    let state = drives.get(usize::from(drive));
+pub(crate) fn state_of(drives: &[DriveState], drive: DriveNumber) -> DriveState {
+    let state = drives.get(drive.index());
     state.copied().unwrap_or(DriveState::Offline)
 }

@@ -17,14 +17,15 @@
 //! use std::sync::Arc;
 //!
 //! use health::{Cluster, LayoutRows, StopBlocker, assess};
+//! use types::NodeId;
 //!
 //! // Three nodes with two drives each, and EC:3.
-//! let layout = layout::Layout::new(6, 3, [1, 1, 2, 2, 3, 3]);
+//! let layout = layout::Layout::new(6, 3, [1, 1, 2, 2, 3, 3].map(NodeId::new));
 //! let mut cluster = Cluster::healthy(Arc::new(LayoutRows::new(&layout, Default::default())));
-//! assert_eq!(cluster.stop_blocker(2), None);
+//! assert_eq!(cluster.stop_blocker(NodeId::new(2)), None);
 //!
-//! cluster.reports.entry(1).or_default().lowest_parity = Some(1);
-//! assert_eq!(cluster.stop_blocker(2), Some(StopBlocker::Reads));
+//! cluster.reports.entry(NodeId::new(1)).or_default().lowest_parity = Some(1);
+//! assert_eq!(cluster.stop_blocker(NodeId::new(2)), Some(StopBlocker::Reads));
 //! assert_eq!(assess(&cluster).tolerance.read.map(|read| read.nodes), Some(0));
 //! ```
 

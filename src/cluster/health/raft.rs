@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use admin_types::info::Tolerance;
+use types::NodeId;
 
 use crate::cluster::{Cluster, DriveState};
 use crate::set::domains_within;
@@ -18,7 +19,7 @@ struct LogDrives {
 /// Raft needs a majority of its voters, and each voter needs a majority of its own drives. In a
 /// cluster, one of two drives suffices. Returns `None` if there is no quorum.
 pub(crate) fn tolerance(cluster: &Cluster) -> Option<Tolerance> {
-    let mut by_voter = BTreeMap::<u64, LogDrives>::new();
+    let mut by_voter = BTreeMap::<NodeId, LogDrives>::new();
     for &drive in &cluster.raft_drives {
         let node = cluster.rows.node_of(drive);
         let report = cluster.reports.get(&node);

@@ -8,7 +8,7 @@ use admin_types::info::Tolerance;
 use layout::{Layout, PositionState, Row};
 use placement::ConfiguredParity;
 use quorum::DriveMask;
-use types::Geometry;
+use types::{DriveNumber, Geometry, NodeId};
 
 use crate::cluster::{DriveState, state_of};
 use crate::set::Positions;
@@ -29,7 +29,7 @@ pub struct LayoutRows {
 #[derive(Debug, Clone)]
 pub(crate) struct DistinctRow {
     /// In order of drive number. `Switching` is recorded as `Serving`.
-    positions: Vec<(u16, PositionState)>,
+    positions: Vec<(DriveNumber, PositionState)>,
     /// The set numbers by which MinIO's clients name the drives.
     pub(crate) sets: Vec<u16>,
     /// The erasure code of the `STANDARD` class at this row's width.
@@ -47,7 +47,7 @@ pub(crate) struct DistinctRow {
 
 #[derive(Debug, Clone, Copy, Default)]
 struct DriveUse {
-    node: u64,
+    node: NodeId,
     /// See [`Layout::domains`].
     domains: [u32; 3],
     /// Its slots at the current width.
@@ -74,8 +74,8 @@ fn group_positions(domains: impl Iterator<Item = u32>) -> Vec<DriveMask> {
     groups.into_values().collect()
 }
 
-fn sorted_positions(row: &Row) -> Vec<(u16, PositionState)> {
-    let position = |(at, drive): (usize, &u16)| match row.state(at) {
+fn sorted_positions(row: &Row) -> Vec<(DriveNumber, PositionState)> {
+    let position = |(at, drive): (usize, &DriveNumber)| match row.state(at) {
         PositionState::Switching => (*drive, PositionState::Serving),
         state => (*drive, state),
     };
@@ -85,12 +85,16 @@ fn sorted_positions(row: &Row) -> Vec<(u16, PositionState)> {
 }
 
 impl DistinctRow {
-    fn drives(&self) -> impl Iterator<Item = u16> + Clone {
+    fn drives(&self) -> impl Iterator<Item = DriveNumber> + Clone {
         self.positions.iter().map(|(drive, _)| *drive)
     }
 
     /// Classifies the positions. `full` has the drives whose state hides that they are full.
-    pub(crate) fn positions(&self, drives: &[DriveState], full: &BTreeSet<u16>) -> Positions {
+    pub(crate) fn positions(
+        &self,
+        drives: &[DriveState],
+        full: &BTreeSet<DriveNumber>,
+    ) -> Positions {
         let mut masks = [DriveMask::NONE; 4];
         for (at, &(drive, position)) in self.positions.iter().enumerate() {
             let state = state_of(drives, drive);
@@ -122,7 +126,7 @@ impl DistinctRow {
 impl LayoutRows {
     /// Derives the rows from a layout and the configured storage classes.
     pub fn new(layout: &Layout, parity: ConfiguredParity) -> Self {
-        let entries = (0..).zip(&layout.drives).zip(layout.domains());
+        let entries = layout.numbered_drives().zip(layout.domains());
         let mut drives = Vec::from_iter(entries.map(|((drive, entry), domains)| DriveUse {
             node: entry.node,
             domains,
@@ -142,7 +146,7 @@ impl LayoutRows {
                 let mut sets = Vec::new();
                 for (drive, state) in &positions {
                     sets.push(layout.address_of(*drive).0);
-                    if let Some(drive) = drives.get_mut(usize::from(*drive)) {
+                    if let Some(drive) = drives.get_mut(drive.index()) {
                         drive.slots += slots;
                         drive.holds_data = true;
                         drive.rebuilds_slots |= *state == PositionState::Rebuilding;
@@ -150,7 +154,7 @@ impl LayoutRows {
                 }
                 sets.dedup();
                 let domains = [0, 1, 2].map(|level| {
-                    let known = positions.iter().map(|(at, _)| drives.get(usize::from(*at)));
+                    let known = positions.iter().map(|(at, _)| drives.get(at.index()));
                     group_positions(
                         known.map(|drive| drive.map_or(0, |drive| drive.domains[level])),
                     )
@@ -199,20 +203,17 @@ impl LayoutRows {
             .unwrap_or(0)
     }
 
-    fn drive(&self, drive: u16) -> DriveUse {
-        self.drives
-            .get(usize::from(drive))
-            .copied()
-            .unwrap_or_default()
+    fn drive(&self, drive: DriveNumber) -> DriveUse {
+        self.drives.get(drive.index()).copied().unwrap_or_default()
     }
 
     /// Returns whether a drive has a position in any row.
-    pub fn holds_data(&self, drive: u16) -> bool {
+    pub fn holds_data(&self, drive: DriveNumber) -> bool {
         self.drive(drive).holds_data
     }
 
     /// Returns whether a drive may be unplugged, like [`Layout::is_drained`].
-    pub fn is_drained(&self, drive: u16) -> bool {
+    pub fn is_drained(&self, drive: DriveNumber) -> bool {
         self.drive(drive).is_drained
     }
 
@@ -220,11 +221,11 @@ impl LayoutRows {
         self.drives.len()
     }
 
-    pub(crate) fn node_of(&self, drive: u16) -> u64 {
+    pub(crate) fn node_of(&self, drive: DriveNumber) -> NodeId {
         self.drive(drive).node
     }
 
-    pub(crate) fn domains_of(&self, drive: u16) -> [u32; 3] {
+    pub(crate) fn domains_of(&self, drive: DriveNumber) -> [u32; 3] {
         self.drive(drive).domains
     }
 
@@ -254,9 +255,9 @@ impl LayoutRows {
     }
 
     /// Returns whether that holds for the rows of `drive` without it.
-    pub fn can_rebuild(&self, states: &[DriveState], drive: u16) -> bool {
+    pub fn can_rebuild(&self, states: &[DriveState], drive: DriveNumber) -> bool {
         let mut others = states.to_vec();
-        if let Some(state) = others.get_mut(usize::from(drive)) {
+        if let Some(state) = others.get_mut(drive.index()) {
             *state = DriveState::Offline;
         }
         self.iter()
@@ -284,16 +285,15 @@ impl LayoutRows {
     /// limits the row. Omits the previous rows.
     pub fn space_by_row(
         &self,
-        space: impl Fn(u16) -> Option<u64>,
+        space: impl Fn(DriveNumber) -> Option<u64>,
     ) -> impl Iterator<Item = (u64, usize)> {
-        let space = Vec::from_iter((0..).take(self.drives.len()).map(space));
+        let space = Vec::from_iter(DriveNumber::all().take(self.drives.len()).map(space));
         self.rows
             .iter()
             .filter(|row| row.slots > 0)
             .map(move |row| {
                 let parts = Vec::from_iter(row.drives().filter_map(|drive| {
-                    let bytes =
-                        u128::from((*space.get(usize::from(drive))?)?) * u128::from(row.slots);
+                    let bytes = u128::from((*space.get(drive.index())?)?) * u128::from(row.slots);
                     u64::try_from(bytes.checked_div(self.drive(drive).slots.into())?).ok()
                 }));
                 (parts.iter().copied().min().unwrap_or(0), parts.len())
@@ -306,7 +306,7 @@ impl LayoutRows {
     }
 
     /// Returns the most positions that the sorted `drives` have in one row.
-    pub fn most_in_one_row(&self, drives: &[u16]) -> usize {
+    pub fn most_in_one_row(&self, drives: &[DriveNumber]) -> usize {
         let count = |row: &DistinctRow| {
             row.drives()
                 .filter(|drive| drives.binary_search(drive).is_ok())

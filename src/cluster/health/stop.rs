@@ -1,5 +1,7 @@
 //! Whether a deployment can do without one of its nodes.
 
+use types::NodeId;
+
 use crate::assessment::{Uncertainty, WriteBlocker, assess};
 use crate::cluster::{Cluster, DriveState, NodeReport};
 
@@ -49,7 +51,7 @@ pub enum NodeRisk {
 impl Cluster {
     /// Returns why the observer could not read and write everything without `node`, as far as the
     /// reports show. Drained nodes, and those without a report, count as stopped.
-    pub fn stop_blocker(&self, node: u64) -> Option<StopBlocker> {
+    pub fn stop_blocker(&self, node: NodeId) -> Option<StopBlocker> {
         let mut rest = self.clone().without_nodes(|other| {
             other == node
                 || self.drained_nodes.contains(&other)
@@ -89,7 +91,7 @@ impl Cluster {
     ///
     /// Read-only drives count as available: they may belong to other stopping nodes, which must not
     /// wait for each other.
-    pub fn has_drives_without(&self, node: u64) -> bool {
+    pub fn has_drives_without(&self, node: NodeId) -> bool {
         let mut rest = self.clone().without_nodes(|other| other == node);
         rest.assume_writable(&[DriveState::Full, DriveState::ReadOnly]);
         rest.reports.clear();

@@ -7,6 +7,7 @@ use placement::ConfiguredParity;
 use proptest::prelude::{Just, Strategy, prop_assert, prop_assert_eq, prop_oneof, proptest};
 use proptest::{collection, option};
 use quorum::{DriveMask, WritePolicy};
+use types::{DriveNumber, NodeId};
 
 use crate::DriveState::{Full, Offline, Online, ReadOnly, Rebuilding};
 use crate::{
@@ -22,9 +23,9 @@ fn cluster_of(layout: &Layout) -> Cluster {
 /// Returns one row over all drives, which are numbered node by node. At most seven nodes vote.
 fn cluster(nodes: u8, drives_per_node: u8, parity: u8) -> Cluster {
     let width = nodes * drives_per_node;
-    let owners = (0..width).map(|at| u64::from(at / drives_per_node));
+    let owners = (0..width).map(|at| NodeId::new(u64::from(at / drives_per_node)));
     Cluster {
-        voters: (0..u64::from(nodes).min(7)).collect(),
+        voters: (0..u64::from(nodes).min(7)).map(NodeId::new).collect(),
         ..cluster_of(&Layout::new(width, parity, owners))
     }
 }
@@ -38,7 +39,7 @@ impl Cluster {
     }
 
     fn reporting(mut self, node: u64, change: impl FnOnce(&mut NodeReport)) -> Self {
-        change(self.reports.get_mut(&node).unwrap());
+        change(self.reports.get_mut(&NodeId::new(node)).unwrap());
         self
     }
 }
@@ -88,7 +89,7 @@ fn failures_and_weak_objects_reduce_the_remaining_tolerance() {
 fn rack_tolerance_needs_labels_and_spread_rows_and_voters() {
     let racks = |layout: &Layout, voters: u64| {
         let cluster = Cluster {
-            voters: (0..voters).collect(),
+            voters: (0..voters).map(NodeId::new).collect(),
             ..cluster_of(layout)
         };
         let all = assess(&cluster).tolerance;
@@ -96,16 +97,16 @@ fn rack_tolerance_needs_labels_and_spread_rows_and_voters() {
         assert_eq!(all.map(|tolerance| tolerance.zones), [None; 3]);
         all.map(|tolerance| tolerance.racks)
     };
-    let mut layout = Layout::new(6, 2, 0..12);
+    let mut layout = Layout::new(6, 2, (0..12).map(NodeId::new));
     assert_eq!(racks(&layout, 3), [None; 3]);
     assert_eq!(assess(&cluster_of(&layout)).weakest_set().write_quorum, 5);
     for entry in &mut layout.drives {
-        entry.labels.rack = (entry.node % 3).to_string();
+        entry.labels.rack = (entry.node.as_u64() % 3).to_string();
     }
     assert_eq!(racks(&layout, 3), [1, 1, 1].map(Some));
     assert_eq!(racks(&layout, 4), [1, 0, 0].map(Some));
     assert_eq!(assess(&cluster_of(&layout)).weakest_set().write_quorum, 6);
-    layout.rows[0].drives[1] = 6;
+    layout.rows[0].drives[1] = DriveNumber::new(6);
     assert_eq!(racks(&layout, 3), [0, 0, 1].map(Some));
 }
 
@@ -143,7 +144,8 @@ fn service_follows_the_drives() {
         (single().with(0..2, Full), (true, true, full)),
         (full_while_rebuilt.clone(), (true, true, None)),
         (
-            full_while_rebuilt.reporting(0, |report| report.full_drives = vec![1]),
+            full_while_rebuilt
+                .reporting(0, |report| report.full_drives = vec![DriveNumber::new(1)]),
             (true, true, full),
         ),
         (rebuilding(), (true, false, None)),
@@ -167,14 +169,14 @@ fn reads_are_not_confirmed_without_a_drive_if_the_parity_is_low_or_unknown() {
     for change in changes {
         let cluster = cluster(3, 2, 3).reporting(0, change);
         assert!(assess(&cluster).is_readable);
-        let health = assess(&cluster.without_nodes(|node| node == 2));
+        let health = assess(&cluster.without_nodes(|node| node.as_u64() == 2));
         assert!(!health.is_readable && health.can_serve && health.is_writable());
     }
 }
 
 #[test]
 fn writes_fail_when_four_of_seven_voters_stop_with_their_leases() {
-    let stopped = |count| assess(&cluster(16, 1, 4).without_nodes(|node| node < count));
+    let stopped = |count| assess(&cluster(16, 1, 4).without_nodes(|node| node.as_u64() < count));
     assert!(stopped(3).is_writable());
     let health = stopped(4);
     assert_eq!(health.write_blocker, Some(WriteBlocker::NoRaftQuorum));
@@ -221,8 +223,8 @@ fn node_may_stop_only_if_everything_is_known_to_stay_available() {
     let peer = |change: fn(&mut NodeReport)| cluster(3, 2, 3).reporting(1, change);
     let (mut silent, mut drained, mut orphaned) =
         (cluster(5, 1, 1), cluster(5, 1, 1), peer(|_| ()));
-    silent.reports.remove(&1);
-    drained.drained_nodes.insert(1);
+    silent.reports.remove(&NodeId::new(1));
+    drained.drained_nodes.insert(NodeId::new(1));
     orphaned.all_slots_leased = false;
     let table = [
         (cluster(1, 4, 2), Some(raft)),
@@ -251,15 +253,24 @@ fn node_may_stop_only_if_everything_is_known_to_stay_available() {
         (orphaned, Some(shards)),
     ];
     for (row, (cluster, expected)) in table.into_iter().enumerate() {
-        assert_eq!(cluster.stop_blocker(0), expected, "row {row}");
+        assert_eq!(cluster.stop_blocker(NodeId::new(0)), expected, "row {row}");
     }
 }
 
 #[test]
 fn shutdown_waits_for_healing_despite_weak_objects_and_stopping_peers() {
     let cluster = cluster(4, 4, 4).reporting(1, |report| report.lowest_parity = Some(1));
-    assert!(cluster.clone().with(4..16, ReadOnly).has_drives_without(0));
-    assert!(!cluster.with([4], Offline).has_drives_without(0));
+    assert!(
+        cluster
+            .clone()
+            .with(4..16, ReadOnly)
+            .has_drives_without(NodeId::new(0))
+    );
+    assert!(
+        !cluster
+            .with([4], Offline)
+            .has_drives_without(NodeId::new(0))
+    );
 }
 
 #[test]
@@ -313,7 +324,11 @@ fn cases() -> impl Strategy<Value = Case> {
 
 impl Case {
     fn build(&self) -> (Layout, Cluster) {
-        let layout = Layout::new(self.width, self.parity, self.owners.iter().copied());
+        let layout = Layout::new(
+            self.width,
+            self.parity,
+            self.owners.iter().copied().map(NodeId::new),
+        );
         let cluster = Cluster {
             drives: self.states.clone(),
             ..cluster_of(&layout)
@@ -337,7 +352,7 @@ impl Case {
         for row in &layout.rows[..self.owners.len()] {
             let select = |test: &dyn Fn(usize) -> bool| {
                 let positions = 0..row.drives.len();
-                DriveMask::from_iter(positions.filter(|at| test(row.drives[*at].into())))
+                DriveMask::from_iter(positions.filter(|at| test(row.drives[*at].index())))
             };
             let running = |states: &[DriveState]| {
                 select(&|at| {
@@ -374,9 +389,10 @@ proptest! {
         let is_full = assess(&cluster).write_blocker == Some(WriteBlocker::DrivesFull);
         let writable = &[Online, Rebuilding, Full][..2 + usize::from(is_full)];
         for &node in cluster.voters.iter().filter(|node| cluster.stop_blocker(**node).is_none()) {
-            prop_assert_eq!(case.works_without(&layout, &[node], writable), (true, true));
+            prop_assert_eq!(case.works_without(&layout, &[node.as_u64()], writable), (true, true));
             prop_assert!(cluster.voters.len() >= 3);
-            let unknown = cluster.clone().reporting(node, |report| *report = NodeReport::default());
+            let unknown =
+                cluster.clone().reporting(node.as_u64(), |report| *report = NodeReport::default());
             prop_assert!(unknown.stop_blocker(node).is_some());
         }
     }

@@ -139,8 +139,8 @@ impl Membership {
 
     /// Returns the format levels that each live node supports. An offline node is omitted, because
     /// it may return with another release.
-    pub fn format_levels(&self) -> BTreeMap<u64, RangeInclusive<u8>> {
-        let levels = |member: Member| Some((member.node.as_u64(), member.status.format_levels?));
+    pub fn format_levels(&self) -> BTreeMap<NodeId, RangeInclusive<u8>> {
+        let levels = |member: Member| Some((member.node, member.status.format_levels?));
         self.live_members().filter_map(levels).collect()
     }
 

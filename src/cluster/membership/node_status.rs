@@ -5,6 +5,7 @@ use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 use tracing::warn;
+use types::{DriveNumber, NodeId};
 
 /// The key of everything but the drives.
 const NODE_KEY: &str = "node";
@@ -39,7 +40,7 @@ pub struct NodeStatus {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub started_s: Option<u64>,
     /// The nodes that it considers alive, including itself.
-    pub live_nodes: BTreeSet<u64>,
+    pub live_nodes: BTreeSet<NodeId>,
     /// The index of the last Raft entry that it applied.
     pub applied_index: u64,
     /// Seconds since its cluster state was last known to be current.
@@ -54,14 +55,14 @@ pub struct NodeStatus {
     pub arguments: String,
     /// The numbers of its drives that it needs neither for the cluster state nor to start.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub released_drives: Vec<u16>,
+    pub released_drives: Vec<DriveNumber>,
     /// Identifies the copies of the cluster secret of which it has stored its part. Opaque to this
     /// crate.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub stored_secret: String,
     /// Its drives that must stay in place even if they are empty, each with cause and remedy.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub pinned_drives: Vec<(u16, String)>,
+    pub pinned_drives: Vec<(DriveNumber, String)>,
     /// Its drives.
     pub drives: Vec<NodeDriveStatus>,
     /// The expiry of its public TLS certificate, in Unix seconds.
@@ -94,7 +95,7 @@ pub struct NodeHealStatus {
 #[serde(default)]
 pub struct NodeDriveStatus {
     /// The drive's number in the layout.
-    pub number: u16,
+    pub number: DriveNumber,
     /// The drive's id.
     pub drive: String,
     /// The name of its state.
@@ -192,7 +193,7 @@ mod tests {
 
     fn status_with_drives(drives: u16) -> NodeStatus {
         let drive = |number| NodeDriveStatus {
-            number,
+            number: DriveNumber::new(number),
             drive: format!("{number:032x}"),
             total: u64::MAX,
             ..NodeDriveStatus::default()

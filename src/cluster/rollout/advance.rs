@@ -1,6 +1,7 @@
 //! The transitions that the Raft leader makes.
 
 use semver::Version;
+use types::NodeId;
 
 use crate::observation::{NodeReport, Observation};
 use crate::state::{Goal, Participant, Phase, Rollout, RolloutState, Status};
@@ -172,7 +173,7 @@ impl Rollout {
 
     fn advance_turn(
         &mut self,
-        id: u64,
+        id: NodeId,
         mut node: Participant,
         observation: &Observation,
         revision: u64,
@@ -197,7 +198,7 @@ impl Rollout {
     /// Returns the next phase of the node that has its turn, or why it failed.
     fn next_phase(
         &self,
-        id: u64,
+        id: NodeId,
         node: &Participant,
         observation: &Observation,
     ) -> Option<Result<Phase, String>> {

@@ -1,5 +1,7 @@
 //! The conditions under which the next node may be interrupted.
 
+use types::NodeId;
+
 use crate::observation::{NodeReport, Observation};
 use crate::state::{Gates, Phase, Rollout, Status};
 
@@ -66,7 +68,7 @@ impl Rollout {
     }
 
     /// Returns a node that is not serving, unless it is offline and takes no part.
-    pub(crate) fn unavailable_node(&self, observation: &Observation) -> Option<u64> {
+    pub(crate) fn unavailable_node(&self, observation: &Observation) -> Option<NodeId> {
         let others = observation.nodes.keys();
         let others =
             others.filter(|node| self.gates != Gates::Forced && !observation.is_offline(**node));

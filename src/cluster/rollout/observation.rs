@@ -2,13 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use types::NodeId;
+
 /// The condition of all nodes, collected after the state that it is used with was read.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Observation {
     /// The Raft leader.
-    pub leader: Option<u64>,
+    pub leader: Option<NodeId>,
     /// All nodes of the cluster, by ID.
-    pub nodes: BTreeMap<u64, ObservedNode>,
+    pub nodes: BTreeMap<NodeId, ObservedNode>,
     /// Whether [`Rollout::has_time_limit`](crate::Rollout::has_time_limit) has been true for longer
     /// than the time limit, without a change of the state.
     pub is_overdue: bool,
@@ -19,19 +21,19 @@ pub struct Observation {
 
 impl Observation {
     /// Returns the report of a node, if it responded.
-    pub fn report(&self, node: u64) -> Option<&NodeReport> {
+    pub fn report(&self, node: NodeId) -> Option<&NodeReport> {
         self.nodes.get(&node)?.report.as_ref()
     }
 
     /// Returns all reports with their node IDs.
-    pub fn reports(&self) -> impl Iterator<Item = (u64, &NodeReport)> {
+    pub fn reports(&self) -> impl Iterator<Item = (NodeId, &NodeReport)> {
         self.nodes
             .iter()
             .filter_map(|(id, node)| Some((*id, node.report.as_ref()?)))
     }
 
     /// Returns the address of a node, or its ID if it has left the cluster.
-    pub fn address(&self, node: u64) -> String {
+    pub fn address(&self, node: NodeId) -> String {
         let known = self
             .nodes
             .get(&node)
@@ -39,14 +41,14 @@ impl Observation {
         known.unwrap_or_else(|| format!("node {node}"))
     }
 
-    pub(crate) fn is_offline(&self, node: u64) -> bool {
+    pub(crate) fn is_offline(&self, node: NodeId) -> bool {
         !self
             .nodes
             .get(&node)
             .is_some_and(|observed| observed.is_alive)
     }
 
-    pub(crate) fn is_serving(&self, node: u64) -> bool {
+    pub(crate) fn is_serving(&self, node: NodeId) -> bool {
         self.report(node).is_some_and(|report| !report.is_stopping)
     }
 }

@@ -1,6 +1,7 @@
 //! The transitions that an operator requests.
 
 use semver::Version;
+use types::NodeId;
 
 use crate::observation::Observation;
 use crate::state::{Gates, Goal, Participant, Phase, Rollout, RolloutState, Status};
@@ -15,7 +16,7 @@ pub struct Plan {
     /// Whether to end after staging.
     pub dry_run: bool,
     /// See [`Rollout::caller_node`].
-    pub caller_node: Option<u64>,
+    pub caller_node: Option<NodeId>,
     /// The current time in Unix milliseconds.
     pub now_ms: u64,
 }
@@ -35,7 +36,7 @@ pub enum Control {
     /// Gives up the rollback targets, so that the format level can be raised.
     Finalize,
     /// Returns this node to service.
-    Undrain(u64),
+    Undrain(NodeId),
 }
 
 /// The reason why a request is rejected. Nodes are named by their addresses.
@@ -122,17 +123,18 @@ impl RolloutState {
         }
         self.check_goal(&plan.goal, observation)?;
         let is_forced = plan.gates == Gates::Forced;
-        let is_other =
-            |node: &&u64| observation.nodes.contains_key(node) && plan.goal != Goal::Drain(**node);
+        let is_other = |node: &&NodeId| {
+            observation.nodes.contains_key(node) && plan.goal != Goal::Drain(**node)
+        };
         if let Some(node) = self.drained.iter().find(is_other).filter(|_| !is_forced) {
             return Err(Error::Drained(observation.address(*node)));
         }
-        let takes_part = |node: &&u64| match plan.goal {
+        let takes_part = |node: &&NodeId| match plan.goal {
             Goal::Drain(only) => **node == only,
             Goal::Update(_) | Goal::Rollback(_) if !is_forced => true,
             _ => !observation.is_offline(**node),
         };
-        let version = |node: &u64| observation.report(*node).map(|report| &report.version);
+        let version = |node: &NodeId| observation.report(*node).map(|report| &report.version);
         let (status, phase) = match &plan.goal {
             Goal::Drain(_) => (Status::Running, Phase::Staged),
             Goal::Update(target)

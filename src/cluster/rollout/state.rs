@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
+use types::NodeId;
 
 /// The current rollout, and the lasting effects of earlier ones.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -12,7 +13,7 @@ pub struct RolloutState {
     /// The current or most recent rollout.
     pub current: Option<Rollout>,
     /// The nodes that fail their readiness probe and get no leases.
-    pub drained: BTreeSet<u64>,
+    pub drained: BTreeSet<NodeId>,
     /// The versions that updates have replaced since the last finalization, oldest first.
     pub previous_versions: Vec<String>,
 }
@@ -54,7 +55,7 @@ pub struct Rollout {
     pub dry_run: bool,
     /// The node on which a client waits for the result of the first restart.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub caller_node: Option<u64>,
+    pub caller_node: Option<NodeId>,
     /// The start time in Unix milliseconds. Informational only.
     pub started_ms: u64,
     /// Its overall state.
@@ -64,12 +65,12 @@ pub struct Rollout {
     /// Why it halted, if no participant's error explains that.
     pub halt_reason: Option<String>,
     /// The nodes that take part, by ID.
-    pub nodes: BTreeMap<u64, Participant>,
+    pub nodes: BTreeMap<NodeId, Participant>,
 }
 
 impl Rollout {
     /// Returns the node that has its turn.
-    pub fn turn(&self) -> Option<(u64, &Participant)> {
+    pub fn turn(&self) -> Option<(NodeId, &Participant)> {
         let mut nodes = self.nodes.iter().map(|(id, node)| (*id, node));
         nodes.find(|(_, node)| node.phase.is_turn())
     }
@@ -89,7 +90,7 @@ impl Rollout {
 
     /// Returns the node that has its turn, or else the next one: a failed node first, then one
     /// whose turn was withdrawn, and the Raft leader last. The caller's node does not go first.
-    pub fn next_node(&self, leader: Option<u64>) -> Option<u64> {
+    pub fn next_node(&self, leader: Option<NodeId>) -> Option<NodeId> {
         let caller_node = self.caller_node.filter(|_| !self.has_changed_a_node());
         let waiting = self
             .nodes
@@ -133,7 +134,7 @@ pub enum Goal {
     /// Restarts the installed binary.
     Restart,
     /// Takes this node out of service.
-    Drain(u64),
+    Drain(NodeId),
 }
 
 impl Goal {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use proptest::collection::vec;
 use proptest::prelude::{Just, Strategy, any, prop_oneof, proptest};
+use types::NodeId;
 
 use super::*;
 
@@ -101,9 +102,12 @@ impl Model {
                 ..node.report.clone()
             }),
         };
-        let nodes = (0..).zip(self.nodes.iter().map(observe)).collect();
+        let nodes = (0..)
+            .map(NodeId::new)
+            .zip(self.nodes.iter().map(observe))
+            .collect();
         Observation {
-            leader: Some(self.leader),
+            leader: Some(NodeId::new(self.leader)),
             nodes,
             is_overdue,
             layout_can_spare: true,
@@ -129,7 +133,7 @@ impl Model {
             }
             Event::Update => self.commit(self.start(Goal::Update(target(NEW))).ok()),
             Event::Rollback => self.commit(self.start(Goal::Rollback(target(OLD))).ok()),
-            Event::Drain(id) => self.commit(self.start(Goal::Drain(id)).ok()),
+            Event::Drain(id) => self.commit(self.start(Goal::Drain(NodeId::new(id))).ok()),
             Event::Work(id) => self.work(id),
             Event::Heal => self.is_healed = self.nodes.iter().all(|node| node.is_up),
             Event::Kill(id) => self.stop(id, None),
@@ -175,7 +179,7 @@ impl Model {
                 .filter(|node| node.phase != Phase::Done)
                 .count()
                 == 1;
-            assert!(id != self.leader || is_last || before.nodes[&id].incarnation > 0);
+            assert!(id.as_u64() != self.leader || is_last || before.nodes[&id].incarnation > 0);
         }
         if let Some(target) = after.goal.target()
             && after.status == Status::Done
@@ -206,7 +210,7 @@ impl Model {
         let is_unsafe = rollout.is_turn_unsafe(&self.observe(false));
         let node = &mut self.nodes[id as usize];
         let was_up = std::mem::replace(&mut node.is_up, true);
-        let Some(own) = rollout.nodes.get(&id).filter(|_| was_up) else {
+        let Some(own) = rollout.nodes.get(&NodeId::new(id)).filter(|_| was_up) else {
             return;
         };
         let version = rollout.goal.target().map(|target| target.version.as_str());
@@ -287,7 +291,7 @@ fn events() -> impl Strategy<Value = Vec<Event>> {
         3 => Just(Event::Update),
         2 => Just(Event::Rollback),
         1 => (0..NODES).prop_map(Event::Drain),
-        8 => (0..NODES).prop_map(|id| Event::Request(Control::Undrain(id))),
+        8 => (0..NODES).prop_map(|id| Event::Request(Control::Undrain(NodeId::new(id)))),
     ];
     vec(event, 0..500)
 }
@@ -300,7 +304,7 @@ proptest! {
     ) {
         let mut model = Model::new(Build::Good, is_external);
         events.into_iter().for_each(|event| model.apply(event));
-        (0..NODES).for_each(|id| model.apply(Event::Request(Control::Undrain(id))));
+        (0..NODES).for_each(|id| model.apply(Event::Request(Control::Undrain(NodeId::new(id)))));
         model.apply(Event::Request(Control::Cancel));
         model.settle();
         for (event, version) in [(Event::Update, NEW), (Event::Rollback, OLD)] {
@@ -414,11 +418,17 @@ fn halted_update_is_not_discarded_by_a_dry_run_or_finalize() {
 #[test]
 fn node_with_a_waiting_caller_does_not_go_first() {
     let mut rollout = Model::new(Build::Good, false).rollout().clone();
-    rollout.caller_node = Some(0);
-    assert_eq!(rollout.next_node(Some(2)), Some(1));
+    rollout.caller_node = Some(NodeId::new(0));
+    assert_eq!(
+        rollout.next_node(Some(NodeId::new(2))),
+        Some(NodeId::new(1))
+    );
     assert!(!rollout.has_changed_a_node());
-    rollout.nodes.get_mut(&1).unwrap().phase = Phase::Done;
-    assert_eq!(rollout.next_node(Some(2)), Some(0));
+    rollout.nodes.get_mut(&NodeId::new(1)).unwrap().phase = Phase::Done;
+    assert_eq!(
+        rollout.next_node(Some(NodeId::new(2))),
+        Some(NodeId::new(0))
+    );
     assert!(rollout.has_changed_a_node());
 }
 
@@ -432,7 +442,10 @@ fn cancel_or_pause_ends_the_wait_for_an_image_without_the_leader() {
         assert_eq!(node.phase, Phase::WaitingForImage);
         model.apply(Event::Request(control));
         assert_eq!(model.state.check_idle(true), Ok(()), "{control:?}");
-        assert_eq!(model.rollout().next_node(Some(model.leader)), Some(id));
+        assert_eq!(
+            model.rollout().next_node(Some(NodeId::new(model.leader))),
+            Some(id)
+        );
     }
 }
 

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use parking_lot::RwLock;
 use tokio::time::Instant;
-use types::{DriveId, Epoch};
+use types::{DriveId, DriveNumber, Epoch};
 
 /// Why a node exchanges no drive requests with its peers while its admissions have expired.
 pub(crate) const EXPIRED: &str =
@@ -34,14 +34,14 @@ impl Admission {
 /// The admissions of all drives, by number.
 #[derive(Default)]
 pub struct AdmittedDrives {
-    by_number: RwLock<BTreeMap<u16, Admission>>,
+    by_number: RwLock<BTreeMap<DriveNumber, Admission>>,
     expires_at: RwLock<Option<Instant>>,
 }
 
 impl AdmittedDrives {
     /// Replaces all admissions atomically, so that a new epoch is never used with a drive that it
     /// excludes.
-    pub fn set(&self, admissions: BTreeMap<u16, Admission>) {
+    pub fn set(&self, admissions: BTreeMap<DriveNumber, Admission>) {
         *self.by_number.write() = admissions;
     }
 
@@ -56,7 +56,7 @@ impl AdmittedDrives {
         expires_at.is_some_and(|time| Instant::now() >= time)
     }
 
-    pub(crate) fn get(&self, number: u16) -> Admission {
+    pub(crate) fn get(&self, number: DriveNumber) -> Admission {
         let admissions = self.by_number.read();
         admissions.get(&number).copied().unwrap_or_default()
     }

@@ -9,6 +9,7 @@ use prost::Message;
 use proto::codec;
 use support::next_tick;
 use tokio::time::{Instant, sleep_until};
+use types::DriveNumber;
 
 use crate::server::RpcServer;
 
@@ -39,14 +40,14 @@ impl RpcServer {
     }
 
     fn drive_states(&self) -> proto::ListDrivesResponse {
-        let state = |(number, drive): (u16, Arc<dyn Drive>)| {
+        let state = |(number, drive): (DriveNumber, Arc<dyn Drive>)| {
             // Read the status last, so that a drive attached in between is not reported with its
             // predecessor's online status.
             let (log_position, peers) = drive.log_positions();
             let identity = drive.identity();
             let (status, reason) = codec::encode_status(self.advertised_status(&*drive));
             proto::DriveState {
-                number: number.into(),
+                number: number.as_u16().into(),
                 deployment: Some(identity.deployment.to_bytes().into()),
                 drive: Some(identity.drive.to_bytes().into()),
                 status: status.into(),
@@ -78,7 +79,7 @@ mod tests {
     async fn response_waits_until_status_changes_or_wait_ends() {
         let server = RpcServer::new(NODE_2);
         let drive = MemoryDrive::new(identity(2), 0);
-        server.attach_drive(0, Arc::new(drive.clone()));
+        server.attach_drive(DriveNumber::new(0), Arc::new(drive.clone()));
         let first = server
             .list_drives(proto::ListDrivesRequest::default())
             .await;

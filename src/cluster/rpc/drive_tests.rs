@@ -14,7 +14,7 @@ use drive::{
 use parking_lot::Mutex;
 use support::IoOwner;
 use tokio::time::{sleep, timeout};
-use types::{BucketId, DataId, DeploymentId, DriveId, Epoch, ObjectKey, Slot};
+use types::{BucketId, DataId, DeploymentId, DriveId, DriveNumber, Epoch, ObjectKey, Slot};
 
 use crate::tests::{NODE_2, SEED, TestNode, connect_peers, start_node};
 use crate::{Admission, Peers, RemoteDrive};
@@ -23,7 +23,7 @@ pub(crate) fn identity(drive: u8) -> Identity {
     Identity {
         deployment: DeploymentId::from_bytes([1; 16]),
         drive: DriveId::from_bytes([drive; 16]),
-        number: 0,
+        number: DriveNumber::new(0),
     }
 }
 
@@ -116,7 +116,7 @@ impl Drive for RemoteTestDrive {
     fn meta_scan(&self, prefix: Bytes) -> DriveFuture<Vec<(Bytes, Bytes)>> {
         self.memory_drive.meta_scan(prefix)
     }
-    fn log_positions(&self) -> (u64, Vec<(u16, u64)>) {
+    fn log_positions(&self) -> (u64, Vec<(DriveNumber, u64)>) {
         self.remote.log_positions()
     }
 }
@@ -145,7 +145,7 @@ impl DriveFactory for RemoteDriveFactory {
     async fn create(&mut self) -> Arc<dyn Drive> {
         let number = self.memory_drives.len();
         let identity = Identity {
-            number: u16::try_from(number).unwrap(),
+            number: DriveNumber::new(u16::try_from(number).unwrap()),
             ..identity(2)
         };
         let memory_drive = MemoryDrive::new(identity.clone(), number as u64);
@@ -194,7 +194,8 @@ async fn requests_reach_the_drive_with_their_owner() {
         memory_drive,
         owners: Mutex::default(),
     });
-    node.server.attach_drive(0, served.clone());
+    node.server
+        .attach_drive(DriveNumber::new(0), served.clone());
     let peers = connect_peers(&SEED, &node.address);
     let drive = peers.drive(NODE_2, identity(0));
     wait_for_status(&drive, |status| *status == Status::Online).await;
@@ -226,7 +227,8 @@ async fn drive_goes_offline_and_returns_with_its_node() {
     let node = start_node(&SEED).await;
     let attach = |node: &TestNode| {
         let memory_drive = MemoryDrive::new(identity(2), 0);
-        node.server.attach_drive(0, Arc::new(memory_drive));
+        node.server
+            .attach_drive(DriveNumber::new(0), Arc::new(memory_drive));
     };
     attach(&node);
     let peers = connect_peers(&SEED, &node.address);
@@ -254,8 +256,10 @@ async fn drive_goes_offline_and_returns_with_its_node() {
 #[tokio::test]
 async fn drive_is_offline_while_node_is_unresponsive() {
     let node = start_node(&SEED).await;
-    node.server
-        .attach_drive(0, Arc::new(MemoryDrive::new(identity(2), 0)));
+    node.server.attach_drive(
+        DriveNumber::new(0),
+        Arc::new(MemoryDrive::new(identity(2), 0)),
+    );
     let (address, stalled) = crate::tests::stallable_proxy(&node.address).await;
     let peers = connect_peers(&SEED, &address);
     let drive = peers.drive(NODE_2, identity(0));
@@ -271,13 +275,17 @@ async fn drive_is_offline_while_node_is_unresponsive() {
 #[tokio::test]
 async fn replacement_drive_rejects_requests_for_its_predecessor() {
     let node = start_node(&SEED).await;
-    node.server
-        .attach_drive(0, Arc::new(MemoryDrive::new(identity(2), 0)));
+    node.server.attach_drive(
+        DriveNumber::new(0),
+        Arc::new(MemoryDrive::new(identity(2), 0)),
+    );
     let peers = connect_peers(&SEED, &node.address);
     let drive = peers.drive(NODE_2, identity(0));
     wait_for_status(&drive, |status| *status == Status::Online).await;
-    node.server
-        .attach_drive(0, Arc::new(MemoryDrive::new(identity(3), 0)));
+    node.server.attach_drive(
+        DriveNumber::new(0),
+        Arc::new(MemoryDrive::new(identity(3), 0)),
+    );
     // The caller addresses the first drive until its next poll.
     if drive.identity() == identity(2) {
         let result = drive.read_records(records_request()).await;
@@ -290,19 +298,20 @@ async fn replacement_drive_rejects_requests_for_its_predecessor() {
     assert_eq!(drive.read_records(records_request()).await, Ok(Vec::new()));
 }
 
-fn admissions_with(drive: u8, index: u64) -> BTreeMap<u16, Admission> {
+fn admissions_with(drive: u8, index: u64) -> BTreeMap<DriveNumber, Admission> {
     let admission = Admission {
         drive: Some(identity(drive).drive),
         membership_epoch: Epoch::new(0, index),
     };
-    [(0, admission)].into()
+    [(DriveNumber::new(0), admission)].into()
 }
 
 #[tokio::test]
 async fn replaced_drive_is_treated_as_offline() {
     let node = start_node(&SEED).await;
     let memory_drive = MemoryDrive::new(identity(2), 0);
-    node.server.attach_drive(0, Arc::new(memory_drive));
+    node.server
+        .attach_drive(DriveNumber::new(0), Arc::new(memory_drive));
     let peers = connect_peers(&SEED, &node.address);
     peers.admissions().set(admissions_with(2, 1));
     let drive = peers.drive(NODE_2, identity(0));
@@ -317,7 +326,8 @@ async fn replaced_drive_is_treated_as_offline() {
 async fn outdated_membership_epoch_is_rejected_unless_fence_is_raised() {
     let node = start_node(&SEED).await;
     let memory_drive = MemoryDrive::new(identity(2), 0);
-    node.server.attach_drive(0, Arc::new(memory_drive));
+    node.server
+        .attach_drive(DriveNumber::new(0), Arc::new(memory_drive));
     node.server.admissions().set(admissions_with(2, 5));
     let peers = connect_peers(&SEED, &node.address);
     let drive = peers.drive(NODE_2, identity(0));
@@ -342,7 +352,8 @@ async fn outdated_membership_epoch_is_rejected_unless_fence_is_raised() {
 async fn rebuilding_drive_rejects_quorum_reads() {
     let node = start_node(&SEED).await;
     let memory_drive = MemoryDrive::new(identity(2), 0);
-    node.server.attach_drive(0, Arc::new(memory_drive.clone()));
+    node.server
+        .attach_drive(DriveNumber::new(0), Arc::new(memory_drive.clone()));
     let peers = connect_peers(&SEED, &node.address);
     let drive = peers.drive(NODE_2, identity(0));
     wait_for_status(&drive, |status| *status == Status::Online).await;
@@ -359,7 +370,8 @@ async fn rebuilding_drive_rejects_quorum_reads() {
 async fn stopping_node_serves_reads_but_gets_no_new_shards() {
     let node = start_node(&SEED).await;
     let memory_drive = MemoryDrive::new(identity(2), 0);
-    node.server.attach_drive(0, Arc::new(memory_drive));
+    node.server
+        .attach_drive(DriveNumber::new(0), Arc::new(memory_drive));
     let peers = connect_peers(&SEED, &node.address);
     let drive = peers.drive(NODE_2, identity(0));
     wait_for_status(&drive, |status| *status == Status::Online).await;
@@ -377,7 +389,8 @@ async fn stopping_node_serves_reads_but_gets_no_new_shards() {
 async fn file_is_discarded_if_its_sender_stops_waiting_for_the_sync() {
     let node = start_node(&SEED).await;
     let memory_drive = MemoryDrive::new(identity(2), 0);
-    node.server.attach_drive(0, Arc::new(memory_drive.clone()));
+    node.server
+        .attach_drive(DriveNumber::new(0), Arc::new(memory_drive.clone()));
     let peers = connect_peers(&SEED, &node.address);
     let drive = peers.drive(NODE_2, identity(0));
     wait_for_status(&drive, |status| *status == Status::Online).await;
@@ -417,7 +430,8 @@ async fn file_is_discarded_if_its_sender_stops_waiting_for_the_sync() {
 async fn full_drive_fails_staging() {
     let node = start_node(&SEED).await;
     let memory_drive = MemoryDrive::new(identity(2), 0);
-    node.server.attach_drive(0, Arc::new(memory_drive.clone()));
+    node.server
+        .attach_drive(DriveNumber::new(0), Arc::new(memory_drive.clone()));
     let peers = connect_peers(&SEED, &node.address);
     let drive = peers.drive(NODE_2, identity(0));
     wait_for_status(&drive, |status| *status == Status::Online).await;

@@ -19,7 +19,7 @@ use proto::{Convert, codec};
 use support::IoOwner;
 use tokio::time::{Sleep, sleep};
 use tonic::{Status as GrpcStatus, Streaming};
-use types::{DriveId, NodeId, RequestId};
+use types::{DriveId, DriveNumber, NodeId, RequestId};
 
 use crate::admissions::EXPIRED;
 use crate::drive_error::error_to_status;
@@ -46,7 +46,13 @@ impl TargetDrive {
         server: &RpcServer,
         to: Option<proto::DriveTarget>,
     ) -> Result<Self, GrpcStatus> {
-        let read = |to: proto::DriveTarget| Some((u16::try_from(to.number).ok()?, to.drive?, to));
+        let read = |to: proto::DriveTarget| {
+            Some((
+                DriveNumber::new(u16::try_from(to.number).ok()?),
+                to.drive?,
+                to,
+            ))
+        };
         let (number, id, to) = to.and_then(read).ok_or_else(malformed_request)?;
         let for_quorum = to.for_quorum;
         if server.admissions().is_expired() {

@@ -18,7 +18,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
-use types::NodeId;
+use types::{DriveNumber, NodeId};
 
 use crate::channel::{Channel, Connection, Endpoint, NotSent, TrafficClass, origin};
 use crate::channel_group::ChannelGroup;
@@ -57,7 +57,7 @@ pub(crate) struct PeerClient {
     /// One session for each channel of `calls`.
     sessions: Box<[OnDemand<MuxSession>]>,
     /// The index of the session of each drive number.
-    drive_sessions: Mutex<BTreeMap<u16, usize>>,
+    drive_sessions: Mutex<BTreeMap<DriveNumber, usize>>,
     /// The number of forwarded requests so far, which selects the next session.
     forward_count: AtomicUsize,
     /// For shard reads.
@@ -171,7 +171,7 @@ impl PeerClient {
     }
 
     /// Returns the index of a drive's session. It never changes, and the drives take turns.
-    pub(crate) fn session_index(&self, drive_number: u16) -> usize {
+    pub(crate) fn session_index(&self, drive_number: DriveNumber) -> usize {
         let mut indexes = self.drive_sessions.lock();
         let next = indexes.len();
         *indexes.entry(drive_number).or_insert(next)
@@ -276,7 +276,7 @@ impl PeerClient {
         *known_digest = response.digest.filter(|_| *is_checked);
         for drive in &drives {
             let has_same_number =
-                |state: &&proto::DriveState| state.number == u32::from(drive.number);
+                |state: &&proto::DriveState| state.number == u32::from(drive.number.as_u16());
             match response.drives.iter().find(has_same_number) {
                 Some(_) if !*is_checked && drive.target().is_err() => {}
                 Some(state) => drive.update_state(state),
@@ -398,7 +398,9 @@ mod tests {
         async fn new(pick: ChannelSelector) -> Self {
             let server = start_node(&SEED).await;
             let memory_drive = MemoryDrive::new(identity(2), 0);
-            server.server.attach_drive(0, Arc::new(memory_drive));
+            server
+                .server
+                .attach_drive(DriveNumber::new(0), Arc::new(memory_drive));
             let (address, stalled) = stallable_proxy(&server.address).await;
             stalled.send_replace(true);
             let tls = CertificateAuthority::new(&SEED)

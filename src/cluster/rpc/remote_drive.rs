@@ -17,7 +17,7 @@ use proto::mux_response::Outcome;
 use proto::{Convert, codec};
 use tokio::time::timeout;
 use tonic::Status as GrpcStatus;
-use types::DataId;
+use types::{DataId, DriveNumber};
 
 use crate::admissions::{Admission, AdmittedDrives, EXPIRED};
 use crate::channel::{Channel, Client};
@@ -49,7 +49,7 @@ pub struct RemoteDrive {
 /// The state that all requests to one remote drive share.
 pub(crate) struct DriveClient {
     pub(crate) node: Arc<PeerClient>,
-    pub(crate) number: u16,
+    pub(crate) number: DriveNumber,
     session_index: usize,
     pub(crate) interner: Arc<Interner>,
     admissions: Arc<AdmittedDrives>,
@@ -62,7 +62,7 @@ struct CachedState {
     identity: Identity,
     status: Status,
     log_position: u64,
-    peers: Vec<(u16, u64)>,
+    peers: Vec<(DriveNumber, u64)>,
     /// Whether the drive acknowledged a commit since the last poll started.
     committed_since_poll: bool,
 }
@@ -70,7 +70,7 @@ struct CachedState {
 impl CachedState {
     /// Adopts a report of peer positions that may be older than the cached one. The first entry of
     /// each drive is its highest, and any others are from its earlier runs.
-    fn merge_peers(&mut self, mut reported: Vec<(u16, u64)>) {
+    fn merge_peers(&mut self, mut reported: Vec<(DriveNumber, u64)>) {
         for &(drive, known) in &self.peers {
             match reported.iter_mut().find(|(other, _)| *other == drive) {
                 Some((_, highest)) => *highest = known.max(*highest),
@@ -172,7 +172,7 @@ impl DriveClient {
             return Err(Error::Offline(reason));
         }
         Ok(proto::DriveTarget {
-            number: self.number.into(),
+            number: self.number.as_u16().into(),
             drive: Some(cached.identity.drive.to_bytes().into()),
             for_quorum: cached.status != Status::Rebuilding,
             membership_epoch: admission.membership_epoch.as_u64(),
@@ -533,7 +533,7 @@ impl Drive for RemoteDrive {
         Box::pin(async { Err(METADATA_UNSUPPORTED) })
     }
 
-    fn log_positions(&self) -> (u64, Vec<(u16, u64)>) {
+    fn log_positions(&self) -> (u64, Vec<(DriveNumber, u64)>) {
         let cached = self.inner.cached.lock();
         (cached.log_position, cached.peers.clone())
     }

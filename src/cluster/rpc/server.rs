@@ -16,7 +16,7 @@ use proto::forward::{ForwardRequest, ForwardResponse};
 use tokio::sync::watch;
 use tokio_rustls::server::TlsStream;
 use tracing::Span;
-use types::{NodeId, RequestId};
+use types::{DriveNumber, NodeId, RequestId};
 
 use crate::admissions::AdmittedDrives;
 use crate::channel::{
@@ -72,7 +72,7 @@ pub struct RpcServer {
     local_node: NodeId,
     /// An `Arc<dyn RpcHandler<R>>` for each request type `R`.
     services: RwLock<BTreeMap<TypeId, Box<dyn Any + Send + Sync>>>,
-    drives: RwLock<BTreeMap<u16, Arc<dyn Drive>>>,
+    drives: RwLock<BTreeMap<DriveNumber, Arc<dyn Drive>>>,
     admissions: AdmittedDrives,
     pub(crate) frame_streams: FrameStreams,
     /// Has one receiver for each shard file that another node is staging here.
@@ -109,7 +109,7 @@ impl RpcServer {
     }
 
     /// Exposes a local drive under its number.
-    pub fn attach_drive(&self, number: u16, drive: Arc<dyn Drive>) {
+    pub fn attach_drive(&self, number: DriveNumber, drive: Arc<dyn Drive>) {
         self.drives.write().insert(number, drive);
     }
 
@@ -150,17 +150,17 @@ impl RpcServer {
         services.get(&TypeId::of::<R>())?.downcast_ref().cloned()
     }
 
-    pub(crate) fn drive(&self, number: u16) -> Option<Arc<dyn Drive>> {
+    pub(crate) fn drive(&self, number: DriveNumber) -> Option<Arc<dyn Drive>> {
         self.drives.read().get(&number).cloned()
     }
 
     /// Returns the drives that are reported to peers.
-    pub(crate) fn advertised_drives(&self) -> Vec<(u16, Arc<dyn Drive>)> {
+    pub(crate) fn advertised_drives(&self) -> Vec<(DriveNumber, Arc<dyn Drive>)> {
         if self.hides_drives.load(Ordering::Relaxed) {
             return Vec::new();
         }
         let drives = self.drives.read();
-        let entry = |(entry, drive): (&u16, &Arc<dyn Drive>)| (*entry, Arc::clone(drive));
+        let entry = |(entry, drive): (&DriveNumber, &Arc<dyn Drive>)| (*entry, Arc::clone(drive));
         drives.iter().map(entry).collect()
     }
 

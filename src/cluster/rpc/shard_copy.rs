@@ -10,7 +10,7 @@ use proto::{CopyRequest, CopyResponse};
 use support::IoOwner;
 use tokio::time::timeout;
 use tonic::Status as GrpcStatus;
-use types::Geometry;
+use types::{DriveNumber, Geometry};
 
 use crate::bulk::{self, MessageReader};
 use crate::drive_error::{decode_error, encode_error, error_to_status};
@@ -33,7 +33,7 @@ pub(crate) async fn request(
     let count = |shards| u32::try_from(shards).unwrap_or(u32::MAX);
     let message = CopyRequest {
         begin: Some(encode_begin(&drive, &request)?),
-        source_drive: source.drive.into(),
+        source_drive: source.drive.as_u16().into(),
         source_data_id: Some(source.data.to_bytes().into()),
         source_part: source.part.into(),
         target_part: source.target_part.into(),
@@ -106,7 +106,7 @@ pub(crate) async fn serve(
 fn decode_source(message: &CopyRequest) -> Option<ShardCopy> {
     let byte = |number: u32| u8::try_from(number).ok();
     Some(ShardCopy {
-        drive: u16::try_from(message.source_drive).ok()?,
+        drive: DriveNumber::new(u16::try_from(message.source_drive).ok()?),
         data: message.source_data_id?.into(),
         part: u16::try_from(message.source_part).ok()?,
         target_part: u16::try_from(message.target_part).ok()?,

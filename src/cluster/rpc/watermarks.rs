@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use drive::{CommitWatermark, WatermarkUpdate};
 use parking_lot::Mutex;
-use types::{Epoch, Slot};
+use types::{DriveNumber, Epoch, Slot};
 
 /// Maximum number of pending watermarks. There is one per slot and epoch, so only a drive that was
 /// offline for many leases exceeds this. A heal scan covers it when it returns.
@@ -19,7 +19,7 @@ pub(crate) struct PendingWatermarks(Mutex<Pending>);
 struct Pending {
     marks: BTreeMap<(Slot, Epoch), (u64, u64)>,
     floors: BTreeMap<Slot, Epoch>,
-    peers: BTreeMap<u16, u64>,
+    peers: BTreeMap<DriveNumber, u64>,
     /// Incremented by every modification.
     version: u64,
 }

@@ -39,7 +39,7 @@ pub use foreign::{ChangeTimes, Foreign, ForeignOrigin, sort_versions};
 pub use geometry::{Geometry, GeometryError};
 pub use id::{DataId, DeploymentId, DriveId, IdError};
 pub use name::{BucketName, NameError, ObjectKey};
-pub use number::{NodeId, StartId};
+pub use number::{DriveNumber, NamespaceId, NodeId, StartId};
 pub use object_lock::{
     DefaultRetention, ObjectLock, ObjectLockConfig, Retention, RetentionMode, RetentionPeriod,
 };

@@ -3,22 +3,30 @@
 use std::fmt;
 use std::ops::Range;
 
+use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::id::{IdError, parse_uuid};
+use crate::number::NamespaceId;
 
 /// One of [`Slot::COUNT`] hash partitions of the key space. Leases are granted per slot.
 ///
 /// In requests to a drive, a slot is qualified by a namespace (decision 0106). Slots of different
 /// namespaces are unequal, and sort by namespace first. Everywhere else the namespace is 0.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
+///
+/// It is serialized in its [stored form](Slot::to_stored).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
+#[serde(transparent)]
 pub struct Slot(u16);
 
 impl Slot {
     /// Total number of slots.
     pub const COUNT: u16 = 1024;
-    /// Total number of namespaces.
-    pub const NAMESPACES: u16 = 64;
+
+    /// Returns all slots of namespace 0 in ascending order.
+    pub fn all() -> impl DoubleEndedIterator<Item = Self> + ExactSizeIterator + Clone {
+        (0..Self::COUNT).map(Self)
+    }
 
     /// Returns the slot with this number, modulo [`Slot::COUNT`], in namespace 0.
     pub fn new(number: u16) -> Self {
@@ -35,14 +43,21 @@ impl Slot {
         usize::from(self.number())
     }
 
-    /// Returns the slot with the same number in `namespace`, modulo [`Slot::NAMESPACES`].
-    pub fn in_namespace(self, namespace: u16) -> Self {
-        Self(namespace % Self::NAMESPACES * Self::COUNT + self.number())
+    /// Like [`Self::index`], but for a slot from a Raft entry or a stored layout: a number from
+    /// [`Slot::COUNT`] up stays out of range, instead of selecting another slot.
+    #[inline]
+    pub fn stored_index(self) -> usize {
+        usize::from(self.0)
+    }
+
+    /// Returns the slot with the same number in `namespace`, modulo [`NamespaceId::COUNT`].
+    pub fn in_namespace(self, namespace: NamespaceId) -> Self {
+        Self(namespace.as_u16() % NamespaceId::COUNT * Self::COUNT + self.number())
     }
 
     /// Returns the namespace.
-    pub fn namespace(self) -> u16 {
-        self.0 / Self::COUNT
+    pub fn namespace(self) -> NamespaceId {
+        NamespaceId::new(self.0 / Self::COUNT)
     }
 
     /// Returns the form that drives store: the namespace (6 bits), then the number (10 bits).
@@ -61,10 +76,19 @@ impl Slot {
 ///
 /// Fences and the membership indices of erasure sets use the same representation (commit rule 1,
 /// epochs).
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
+///
+/// It is serialized in its [packed form](Epoch::as_u64).
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize,
+)]
+#[serde(transparent)]
 pub struct Epoch(u64);
 
 impl Epoch {
+    /// Precedes every lease and fence.
+    pub const ZERO: Self = Self(0);
+    /// Follows every lease and fence.
+    pub const MAX: Self = Self(u64::MAX);
     /// The largest Raft log index that fits into an epoch.
     pub const INDEX_MAX: u64 = (1 << 48) - 1;
 
@@ -86,7 +110,7 @@ impl Epoch {
     }
 
     /// The inverse of [`Epoch::as_u64`].
-    pub fn from_u64(packed: u64) -> Self {
+    pub const fn from_u64(packed: u64) -> Self {
         Self(packed)
     }
 }
@@ -234,12 +258,23 @@ mod tests {
     #[test]
     fn namespace_changes_identity_and_order_but_not_number() {
         let plain = Slot::new(1023);
-        let slot = plain.in_namespace(5).in_namespace(63);
-        assert_eq!((slot.namespace(), slot.index()), (63, 1023));
+        let slot = plain
+            .in_namespace(NamespaceId::new(5))
+            .in_namespace(NamespaceId::new(63));
+        assert_eq!((slot.namespace().as_u16(), slot.index()), (63, 1023));
         assert_eq!(slot.to_stored(), u16::MAX);
-        assert_eq!(Slot::from_stored(1 << 10 | 7), Slot::new(7).in_namespace(1));
-        assert_eq!(slot.in_namespace(0), plain);
-        assert!(plain < Slot::new(0).in_namespace(1));
+        assert_eq!(
+            Slot::from_stored(1 << 10 | 7),
+            Slot::new(7).in_namespace(NamespaceId::new(1))
+        );
+        assert_eq!(slot.in_namespace(NamespaceId::ZERO), plain);
+        assert!(plain < Slot::new(0).in_namespace(NamespaceId::new(1)));
+    }
+
+    #[test]
+    fn stored_slot_beyond_the_last_selects_no_other() {
+        let slots: [Slot; 2] = serde_json::from_str("[1023, 1024]").unwrap();
+        assert_eq!(slots.map(Slot::stored_index), [1023, 1024]);
     }
 
     #[test]

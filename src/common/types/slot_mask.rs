@@ -34,9 +34,7 @@ impl SlotMask {
 
     /// Returns the slots in ascending order.
     pub fn iter(self) -> impl Iterator<Item = Slot> + Clone {
-        (0..Slot::COUNT)
-            .map(Slot::new)
-            .filter(move |slot| self.contains(*slot))
+        Slot::all().filter(move |slot| self.contains(*slot))
     }
 
     /// Adds a slot.

@@ -193,7 +193,7 @@ pub(crate) fn describe_drives(admin: &ClusterAdmin, state: &State) -> Drives {
     }
     let measured = observe(&admin.node, layout).drives.into_iter().zip(counts);
     let mut drives = Drives::new();
-    for ((number, entry), (observed, positions)) in (0..).zip(&layout.drives).zip(measured) {
+    for ((number, entry), (observed, positions)) in layout.numbered_drives().zip(measured) {
         let role = match entry.role {
             DriveRole::Active => "active",
             DriveRole::Spare => "spare",
@@ -205,7 +205,7 @@ pub(crate) fn describe_drives(admin: &ClusterAdmin, state: &State) -> Drives {
         let handle = topology.drive(number);
         let drive = LayoutDrive {
             endpoint: handle.map_or_else(String::new, |handle| topology.endpoint(handle)),
-            node: admin.address(NodeId::new(entry.node)),
+            node: admin.address(entry.node),
             rack: entry.labels.rack.clone(),
             zone: entry.labels.zone.clone(),
             role: role.to_owned(),
@@ -304,7 +304,7 @@ impl Handler for routes::GetLayoutStatus {
     async fn handle(self, ctx: &AdminContext) -> Result<LayoutStatus, S3Error> {
         let admin = &ctx.admin;
         ctx.report_revision(Subject::Layout);
-        let leader = admin.node.cluster_state.leader().map(NodeId::new);
+        let leader = admin.node.cluster_state.leader();
         let is_relocating = ctx.state.layout.previous.is_some();
         let reports = fetch_reports(admin, |node| is_relocating || Some(node) == leader).await;
         let mut status = local_status(admin, ctx);
@@ -408,7 +408,6 @@ fn list_delays(drives: &Drives, admin: &ClusterAdmin, state: &State) -> Vec<Stri
         (nodes_needed_to_seal(layout), "the rebuild of lost drives"),
     ] {
         for node in nodes {
-            let node = NodeId::new(node);
             let remedy = if live.contains_key(&node) {
                 ""
             } else {
@@ -509,6 +508,6 @@ impl ClusterAdmin {
             return Vec::new();
         }
         let nodes = layout.unreported_nodes(state.generation).into_iter();
-        nodes.map(|node| self.address(NodeId::new(node))).collect()
+        nodes.map(|node| self.address(node)).collect()
     }
 }

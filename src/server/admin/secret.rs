@@ -247,9 +247,8 @@ async fn collect_reports(admin: &ClusterAdmin, timeout: Duration) -> Reports {
     // Gossip still lists a node that has just been removed, which must not get the new secret.
     let (own, members) = (admin.node.topology.node_id, admin.node.topology.nodes());
     let state = admin.node.cluster_state.view();
-    reports.retain(|node, _| {
-        *node == own || members.contains(node) && !state.is_node_removed(node.as_u64())
-    });
+    reports
+        .retain(|node, _| *node == own || members.contains(node) && !state.is_node_removed(*node));
     reports
 }
 
@@ -309,7 +308,7 @@ pub(crate) async fn secret_status(admin: &ClusterAdmin, timeout: Duration) -> Se
 /// Returns the nodes that have left the cluster with the current secret.
 pub(crate) fn departed_nodes(admin: &ClusterAdmin, state: &State) -> Vec<DepartedNode> {
     let describe = |(node, departure)| {
-        let address = admin.node.topology.last_address(NodeId::new(node));
+        let address = admin.node.topology.last_address(node);
         let reason = match departure {
             Departure::Removed => "removed",
             Departure::Lost => "lost",

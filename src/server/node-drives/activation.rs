@@ -24,7 +24,7 @@ pub fn rebuild_target(drive: &LocalDrive, cluster_state: &ClusterState) -> Optio
         .is_some_and(|assigned| !assigned.in_quorum)
         .then(|| VerifiedDrive {
             drive,
-            membership_epoch: Epoch::from_u64(view.layout.rebuild_fence(drive, &view.admissions())),
+            membership_epoch: view.layout.rebuild_fence(drive, &view.admissions()),
         })
 }
 

@@ -17,7 +17,7 @@ use placement::ConfiguredParity;
 use server_config::{Endpoint, KmsConfig, NodeAddress};
 use server_host::fs_check::FsPolicy;
 use server_host::{descriptors_max, memory_max};
-use types::{DeploymentId, Geometry, NodeId};
+use types::{DeploymentId, DriveNumber, Geometry, NodeId};
 
 use crate::deployment_record::DeploymentRecord;
 use crate::directories::drive_format;
@@ -57,9 +57,9 @@ pub struct DriveDiscovery {
     pub(crate) limits: Limits,
     metadata_dir: Option<MetadataDir>,
     /// The drives whose index the metadata directory lacks. Opening them starts their rebuild.
-    lost_metadata: BTreeSet<u16>,
+    lost_metadata: BTreeSet<DriveNumber>,
     /// The drives whose index was found, if the node has a metadata directory.
-    pub intact_metadata: BTreeSet<u16>,
+    pub intact_metadata: BTreeSet<DriveNumber>,
 }
 
 impl ResolvedConfig {

@@ -17,11 +17,10 @@ use membership::DriveBacking;
 use parking_lot::RwLock;
 use server_config::Endpoint;
 use server_host::clock_ms;
-use types::{DataId, DeploymentId, DriveId, NodeId};
+use types::{DataId, DeploymentId, DriveId, DriveNumber, NodeId};
 
 use crate::committed_parities::CommittedParities;
 use crate::offline_drive::OfflineDrive;
-use crate::registry::NO_NODE;
 use crate::sharing::find_backing;
 use crate::tracer::{DriveTracer, DriveTraces, TracedReader};
 
@@ -48,7 +47,7 @@ pub(crate) fn close(mut drive: Arc<LocalDrive>) -> u64 {
 }
 
 /// Returns the identity of a drive of which only the number is known.
-pub(crate) fn unidentified(deployment: DeploymentId, number: u16) -> Identity {
+pub(crate) fn unidentified(deployment: DeploymentId, number: DriveNumber) -> Identity {
     Identity {
         deployment,
         drive: UNKNOWN_DRIVE_ID,
@@ -61,7 +60,7 @@ pub(crate) fn unidentified(deployment: DeploymentId, number: u16) -> Identity {
 /// The drive behind the handle can be replaced at runtime. Each request goes to the drive that is
 /// attached when it starts, and completes on that drive.
 pub struct DriveHandle {
-    number: u16,
+    number: DriveNumber,
     endpoint: Endpoint,
     // Held only while a request is submitted, which never blocks.
     backend: RwLock<Backend>,
@@ -128,7 +127,7 @@ impl DriveHandle {
         Self {
             number: backend.drive().identity().number,
             tracer: traces.map(|traces| DriveTracer::new(traces, &endpoint.path)),
-            is_removed: AtomicBool::new(endpoint.node == NO_NODE),
+            is_removed: AtomicBool::new(endpoint.node == NodeId::NONE),
             stores_state: AtomicBool::new(true),
             endpoint,
             backend: RwLock::new(backend),
@@ -156,7 +155,7 @@ impl DriveHandle {
     }
 
     /// Returns the drive's number in the layout and the registry.
-    pub fn number(&self) -> u16 {
+    pub fn number(&self) -> DriveNumber {
         self.number
     }
 
@@ -343,7 +342,7 @@ impl Drive for DriveHandle {
         self.backend.read().drive().meta_scan(prefix)
     }
 
-    fn log_positions(&self) -> (u64, Vec<(u16, u64)>) {
+    fn log_positions(&self) -> (u64, Vec<(DriveNumber, u64)>) {
         self.backend.read().drive().log_positions()
     }
 }

@@ -156,7 +156,11 @@ impl TestNode {
         })
         .await;
         let topology = topology.unwrap().unwrap();
-        let config = ClusterStateConfig::single_node(topology.drives(), topology.cipher.clone(), 1);
+        let config = ClusterStateConfig::single_node(
+            topology.drives(),
+            topology.cipher.clone(),
+            NodeId::new(1),
+        );
         let cluster_state = ClusterState::open(config).await.unwrap();
         cluster_state
             .wait_ready(Duration::from_secs(10))
@@ -164,7 +168,7 @@ impl TestNode {
             .unwrap();
         register_drives(&cluster_state, &topology).await;
         let grant = Command::GrantAllSlots {
-            node: 1,
+            node: NodeId::new(1),
             incarnation: 1,
         };
         let epoch = cluster_state.propose(grant).await.unwrap();

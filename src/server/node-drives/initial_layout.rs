@@ -6,7 +6,7 @@ use layout::{DriveFacts, DriveRole, Edits, Facts, Layout, LayoutChange};
 use placement::{ConfiguredParity, NodeSpread, NodeSurvival, StorageClasses, drives_per_node};
 use serde::{Deserialize, Serialize};
 use server_config::DriveGroup;
-use types::{Geometry, NodeId, Slot};
+use types::{DriveNumber, Epoch, Geometry, NodeId, Slot};
 
 /// Drives count as equal if the largest exceeds the smallest by no more than this.
 const EQUAL_CAPACITY_PERCENT: u64 = 10;
@@ -57,8 +57,8 @@ fn default_code(width: u8, spread: &NodeSpread) -> Code {
     }
 }
 
-fn nodes_of(group: &DriveGroup) -> Vec<u64> {
-    Vec::from_iter(group.drives.iter().map(|drive| drive.node.as_u64()))
+fn nodes_of(group: &DriveGroup) -> Vec<NodeId> {
+    Vec::from_iter(group.drives.iter().map(|drive| drive.node))
 }
 
 /// Returns the code for all drives of `groups`. Unless the operator has set the width or the parity,
@@ -66,7 +66,7 @@ fn nodes_of(group: &DriveGroup) -> Vec<u64> {
 pub(crate) fn choose_code(groups: &[DriveGroup], configured: ConfiguredParity) -> Code {
     let nodes = Vec::from_iter(groups.iter().flat_map(nodes_of));
     let spread = NodeSpread::new(nodes.iter().copied());
-    let is_one_node = |nodes: &[u64]| nodes.iter().min() == nodes.iter().max();
+    let is_one_node = |nodes: &[NodeId]| nodes.iter().min() == nodes.iter().max();
     let is_width_set = groups.iter().any(|group| group.is_width_set);
     // One argument for each host is another way to write a single group.
     // Plain URLs after a pattern form one group, but are separate arguments.
@@ -125,11 +125,11 @@ pub fn codes_for_growth(
 
 /// Returns the width of the widest group with which as many nodes may fail as in the first group
 /// alone. `nodes` has the node of each drive.
-fn widest_group(groups: &[DriveGroup], nodes: &[u64]) -> u8 {
+fn widest_group(groups: &[DriveGroup], nodes: &[NodeId]) -> u8 {
     let Some(first) = groups.first() else {
         return 0;
     };
-    let tolerance = |width, nodes: &[u64]| {
+    let tolerance = |width, nodes: &[NodeId]| {
         let code = default_code(width, &NodeSpread::new(nodes.iter().copied()));
         let layout = Layout::new(width, code.parity, nodes.iter().copied());
         let facts = empty_drives(
@@ -177,7 +177,7 @@ pub(crate) fn spread_rows(
 /// Returns whether no node has more than its share of a row. The drives of a pattern alternate
 /// between the nodes, but a list of URLs may be in any order.
 fn is_spread_over_nodes(layout: &Layout) -> bool {
-    let node_of = |drive: &u16| Some(NodeId::new(layout.drive(*drive)?.node));
+    let node_of = |drive: &DriveNumber| Some(layout.drive(*drive)?.node);
     let nodes = BTreeSet::from_iter(layout.drives.iter().map(|entry| entry.node));
     let share = usize::from(layout.width).div_ceil(nodes.len().max(1));
     let mut counts = layout
@@ -221,7 +221,7 @@ fn plan_rows(layout: &Layout, facts: &Facts) -> Option<Layout> {
     };
     // These rows cannot be derived from the registry, so the drives must store a copy.
     let mut planned = Layout {
-        plan_revision: 1,
+        plan_revision: Epoch::from_u64(1),
         progress: layout::Progress {
             balances: true,
             ..layout.progress
@@ -229,7 +229,7 @@ fn plan_rows(layout: &Layout, facts: &Facts) -> Option<Layout> {
         ..layout.clone()
     };
     for (slot, moves) in schedule.moves {
-        let row = planned.rows.get_mut(usize::from(slot))?;
+        let row = planned.rows.get_mut(slot.stored_index())?;
         for next in moves {
             *row.drives.get_mut(usize::from(next.position))? = next.target;
         }
@@ -250,7 +250,7 @@ mod tests {
             [false, false, true]
         );
         let facts = empty_drives(Geometry::new(2, 2).unwrap(), &capacities(300));
-        for pair in plan_rows(&Layout::new(4, 2, 1..=8), &facts)
+        for pair in plan_rows(&Layout::new(4, 2, (1..=8).map(NodeId::new)), &facts)
             .unwrap()
             .position_counts()
             .chunks(2)
@@ -340,9 +340,12 @@ mod tests {
         let codes = |width: u8, parity, added: &[u8], configured: Option<u8>| {
             let new = (2..)
                 .zip(added)
-                .flat_map(|(node, count)| vec![node; (*count).into()]);
-            let mut layout =
-                Layout::new(width, parity, vec![1; width.into()].into_iter().chain(new));
+                .flat_map(|(node, count)| vec![NodeId::new(node); (*count).into()]);
+            let mut layout = Layout::new(
+                width,
+                parity,
+                vec![NodeId::new(1); width.into()].into_iter().chain(new),
+            );
             for entry in &mut layout.drives[width.into()..] {
                 entry.role = DriveRole::Spare;
             }
@@ -365,7 +368,7 @@ mod tests {
     #[test]
     fn single_node_is_widened_automatically_only_without_parity() {
         let codes = |width, parity, group| {
-            let layout = Layout::new(width, parity, [1; 6]);
+            let layout = Layout::new(width, parity, [1; 6].map(NodeId::new));
             codes_for_growth(&layout, group, ConfiguredParity::default())
         };
         assert_eq!(
@@ -383,12 +386,12 @@ mod tests {
         assert!(is_spread_over_nodes(&Layout::new(
             16,
             4,
-            (0..32).map(|drive| drive % 4)
+            (0..32).map(|drive| NodeId::new(drive % 4))
         )));
         assert!(!is_spread_over_nodes(&Layout::new(
             16,
             4,
-            (0..32).map(|drive| drive / 8)
+            (0..32).map(|drive| NodeId::new(drive / 8))
         )));
     }
 }

@@ -8,13 +8,13 @@ use drive::{
     QueueEntry, QueuePage, QueueRead, QueueScan, QueueWrite, RecordsRequest, Scan, ScanPage,
     ShardRead, ShardReader, ShardStager, StageRequest, Status, WatermarkUpdate,
 };
-use types::DataId;
+use types::{DataId, DriveNumber};
 
 /// A [`Drive`] that fails every request with [`Error::Offline`].
 pub struct OfflineDrive {
     identity: Identity,
     reason: Arc<str>,
-    peer_positions: Vec<(u16, u64)>,
+    peer_positions: Vec<(DriveNumber, u64)>,
 }
 
 impl OfflineDrive {
@@ -130,7 +130,7 @@ impl Drive for OfflineDrive {
         self.fail()
     }
 
-    fn log_positions(&self) -> (u64, Vec<(u16, u64)>) {
+    fn log_positions(&self) -> (u64, Vec<(DriveNumber, u64)>) {
         (0, self.peer_positions.clone())
     }
 }

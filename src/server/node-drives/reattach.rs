@@ -20,7 +20,7 @@ use support::{Backoff, tick};
 use tokio::sync::{Mutex, oneshot};
 use tokio::task::{JoinSet, spawn_blocking};
 use tokio::time::{MissedTickBehavior, interval};
-use types::DriveId;
+use types::{DriveId, DriveNumber};
 
 use crate::activation::propagate_admission;
 use crate::degraded;
@@ -102,7 +102,7 @@ async fn record_positions(topology: Arc<Topology>) {
 }
 
 /// Startup, or the operator's request to add the drive, counts as the first probe.
-async fn probe_loop(monitor: Arc<DriveMonitor>, number: u16, was_blank: bool) {
+async fn probe_loop(monitor: Arc<DriveMonitor>, number: DriveNumber, was_blank: bool) {
     let mut probe = ProbeState {
         was_blank,
         ..ProbeState::default()
@@ -235,7 +235,7 @@ impl Drop for UnattachedDrive {
 impl DriveMonitor {
     /// Probes one drive position. Closes a failed drive, so that it can be unmounted, and attaches
     /// a usable one.
-    pub(crate) async fn probe(&self, number: u16, probe: &mut ProbeState) {
+    pub(crate) async fn probe(&self, number: DriveNumber, probe: &mut ProbeState) {
         let Some(handle) = self.topology.drive(number) else {
             return;
         };
@@ -389,7 +389,7 @@ impl DriveMonitor {
 
     /// Returns whether a drive is new and comes from a pattern in the arguments, so that its directory
     /// is created as on a first start. A plain path may be a stray word on the command line.
-    fn may_create(&self, number: u16) -> bool {
+    fn may_create(&self, number: DriveNumber) -> bool {
         let mut groups = self.topology.drive_groups().iter();
         !self.cluster_state.view().assignments.contains_key(&number)
             && groups.any(|group| {
@@ -398,7 +398,7 @@ impl DriveMonitor {
     }
 
     /// Returns the acceptable drives: the assigned one, and a freshly formatted replacement.
-    fn expected_identities(&self, number: u16, probe: &ProbeState) -> Vec<Identity> {
+    fn expected_identities(&self, number: DriveNumber, probe: &ProbeState) -> Vec<Identity> {
         let pos = unidentified(self.topology.deployment, number);
         let assigned = self.cluster_state.view();
         let assigned = assigned.assignments.get(&pos.number);

@@ -18,7 +18,7 @@ use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
 use server_config::{Config, Endpoint, NodeAddress, Scheme};
-use types::NodeId;
+use types::{DriveNumber, NodeId};
 
 use crate::initial_layout::{Code, choose_code};
 
@@ -28,9 +28,7 @@ pub(crate) use file::{FoundRegistries, write_registry};
 pub use summary::{Summary, has_role};
 
 /// The node ID in a single-node deployment.
-pub const SINGLE_NODE_ID: u64 = 1;
-/// The node of the placeholder that keeps the number of a removed drive.
-pub(crate) const NO_NODE: NodeId = NodeId::new(0);
+pub const SINGLE_NODE_ID: NodeId = NodeId::new(1);
 
 /// The nodes and drives of a deployment.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -42,14 +40,14 @@ pub struct Registry {
     /// How often drives were added or removed.
     pub edits: u64,
     /// The last known address of each node. Empty for a single node with local paths.
-    nodes: BTreeMap<u64, String>,
+    nodes: BTreeMap<NodeId, String>,
     /// The nodes whose last drive was removed.
-    pub removed_nodes: BTreeSet<u64>,
+    pub removed_nodes: BTreeSet<NodeId>,
     /// The node and path of each drive, by number. The path of a removed drive is cleared once no
     /// argument names it. Until then, it keeps the arguments from adding the drive again.
-    drives: Vec<(u64, PathBuf)>,
+    drives: Vec<(NodeId, PathBuf)>,
     /// The numbers that stay reserved for removed drives.
-    pub removed_drives: BTreeSet<u16>,
+    pub removed_drives: BTreeSet<DriveNumber>,
     /// Each drive that has not been removed is in one group. No group is empty.
     pub groups: Vec<DriveGroup>,
     /// The code of the first layout, and later a copy of the current one. Startup needs it to decide
@@ -63,7 +61,7 @@ pub struct DriveGroup {
     /// The pattern or paths that name the drives.
     pub args: String,
     /// The numbers of the drives that have not been removed.
-    pub drives: BTreeSet<u16>,
+    pub drives: BTreeSet<DriveNumber>,
     /// The width of a layout over these drives alone.
     pub width: u8,
     /// Whether the server's arguments have named it. Such a group is removed when it is drained and
@@ -84,7 +82,7 @@ impl Registry {
             code: choose_code(&config.drive_groups, config.parity),
             ..Self::default()
         };
-        let mut numbers = 0..u16::MAX;
+        let mut numbers = (0..u16::MAX).map(DriveNumber::new);
         for group in &config.drive_groups {
             group.problem.clone().map_or(Ok(()), Err)?;
             registry.groups.push(DriveGroup {
@@ -98,8 +96,8 @@ impl Registry {
         for Endpoint { node, path } in config.drives() {
             registry
                 .nodes
-                .insert(node.as_u64(), configured_address(config, *node));
-            registry.drives.push((node.as_u64(), path.clone()));
+                .insert(*node, configured_address(config, *node));
+            registry.drives.push((*node, path.clone()));
         }
         registry.code.check(config.parity)?;
         Ok(registry)
@@ -127,46 +125,46 @@ impl Registry {
     }
 
     /// Returns the number, node and path of the drives that have not been removed.
-    fn present(&self) -> impl Iterator<Item = (u16, u64, &Path)> {
-        let drives = (0..)
+    fn present(&self) -> impl Iterator<Item = (DriveNumber, NodeId, &Path)> {
+        let drives = DriveNumber::all()
             .zip(&self.drives)
             .filter(|(drive, _)| !self.removed_drives.contains(drive));
         drives.map(|(drive, (node, path))| (drive, *node, &**path))
     }
 
     /// Returns the number and path of a node's drives.
-    fn drives_on(&self, node: u64) -> impl Iterator<Item = (u16, &Path)> {
+    fn drives_on(&self, node: NodeId) -> impl Iterator<Item = (DriveNumber, &Path)> {
         self.present()
             .filter_map(move |(drive, owner, path)| (owner == node).then_some((drive, path)))
     }
 
-    /// Returns all drives by number, with [`NO_NODE`] for removed ones.
+    /// Returns all drives by number, with [`NodeId::NONE`] for removed ones.
     pub fn endpoints(&self) -> Vec<Endpoint> {
-        let endpoint = |(drive, (node, path)): (u16, &(u64, PathBuf))| Endpoint {
+        let endpoint = |(drive, (node, path)): (DriveNumber, &(NodeId, PathBuf))| Endpoint {
             node: if self.removed_drives.contains(&drive) {
-                NO_NODE
+                NodeId::NONE
             } else {
-                NodeId::new(*node)
+                *node
             },
             path: path.clone(),
         };
-        (0..).zip(&self.drives).map(endpoint).collect()
+        DriveNumber::all().zip(&self.drives).map(endpoint).collect()
     }
 
     /// Returns the path of a drive, which may have been removed.
-    pub fn path_of(&self, drive: u16) -> Option<&Path> {
-        Some(&self.drives.get(usize::from(drive))?.1)
+    pub fn path_of(&self, drive: DriveNumber) -> Option<&Path> {
+        Some(&self.drives.get(drive.index())?.1)
     }
 
     /// Changes the path of a known drive.
-    pub fn set_path(&mut self, drive: u16, path: &Path) {
-        if let Some((_, known)) = self.drives.get_mut(usize::from(drive)) {
+    pub fn set_path(&mut self, drive: DriveNumber, path: &Path) {
+        if let Some((_, known)) = self.drives.get_mut(drive.index()) {
             path.clone_into(known);
         }
     }
 
     /// Returns the nodes that have not been removed, with their addresses.
-    pub(crate) fn present_nodes(&self) -> impl Iterator<Item = (u64, &str)> {
+    pub(crate) fn present_nodes(&self) -> impl Iterator<Item = (NodeId, &str)> {
         let nodes = self
             .nodes
             .iter()
@@ -181,22 +179,21 @@ impl Registry {
 
     /// Returns the addresses of the nodes that have one and have not been removed.
     pub fn addresses(&self, scheme: Scheme) -> BTreeMap<NodeId, NodeAddress> {
-        let parse =
-            |(node, address)| Some((NodeId::new(node), NodeAddress::parse(scheme, address)?));
+        let parse = |(node, address)| Some((node, NodeAddress::parse(scheme, address)?));
         self.present_nodes().filter_map(parse).collect()
     }
 
-    pub(crate) fn last_address(&self, node: u64) -> Option<String> {
+    pub(crate) fn last_address(&self, node: NodeId) -> Option<String> {
         self.nodes.get(&node).filter(|it| !it.is_empty()).cloned()
     }
 
     /// Records a node's `host:port`.
-    pub fn set_address(&mut self, node: u64, address: &str) {
+    pub fn set_address(&mut self, node: NodeId, address: &str) {
         self.nodes.insert(node, address.to_owned());
     }
 
     /// Returns the node at an address, unless it was removed.
-    pub(crate) fn node_at(&self, address: &str) -> Option<u64> {
+    pub(crate) fn node_at(&self, address: &str) -> Option<NodeId> {
         self.present_nodes()
             .find_map(|(node, known)| (known == address).then_some(node))
     }

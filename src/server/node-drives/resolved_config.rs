@@ -105,7 +105,7 @@ impl Resolver {
             let renumber = |drive: &Endpoint| {
                 let node = renamed.node_at(&configured_address(&original, drive.node))?;
                 Some(Endpoint {
-                    node: NodeId::new(node),
+                    node,
                     ..drive.clone()
                 })
             };
@@ -119,10 +119,7 @@ impl Resolver {
                 .drives()
                 .any(|drive| drive.node == *node && endpoints.contains(drive))
         };
-        let node_id = renamed
-            .node_at(&arguments.address)
-            .map(NodeId::new)
-            .filter(has_drive);
+        let node_id = renamed.node_at(&arguments.address).filter(has_drive);
         Ok(ResolvedConfig {
             node_id: node_id.ok_or(DiscoveryError::NotRegistered)?,
             nodes: config
@@ -216,15 +213,15 @@ fn with_registered_address(config: &Config, registry: &Registry) -> Config {
             _ => Scheme::Https,
         };
         config.nodes = registry.addresses(scheme);
-        config
-            .nodes
-            .retain(|node, _| node.as_u64() == SINGLE_NODE_ID);
+        config.nodes.retain(|node, _| *node == SINGLE_NODE_ID);
     }
     config
 }
 
 #[cfg(test)]
 mod tests {
+    use types::DriveNumber;
+
     use super::*;
     use crate::registry::tests::{config, seeded};
 
@@ -237,7 +234,9 @@ mod tests {
         };
         assert_eq!(addresses("/d", &cluster), ["a:1"]);
         assert_eq!(addresses("http://x/d", &cluster), ["x:1"]);
-        let single = cluster.with_removed(&[1].into()).unwrap();
+        let single = cluster
+            .with_removed(&[1].map(DriveNumber::new).into())
+            .unwrap();
         assert!(addresses("/d", &single).is_empty());
     }
 }

@@ -6,7 +6,7 @@ use drive::LocalDrive;
 use health::LayoutRows;
 use membership::{DriveBacking, NodeDriveStatus};
 use server_host::disks::{boot_id, disk_names};
-use types::NodeId;
+use types::{DriveNumber, NodeId};
 
 /// The most disks that are reported for one drive, to keep gossip messages small.
 const DISKS_MAX: usize = 16;
@@ -28,7 +28,7 @@ pub struct SharedDisk {
     /// The kernel's name for it.
     pub name: String,
     /// The drive numbers, in order.
-    pub drives: Vec<u16>,
+    pub drives: Vec<DriveNumber>,
     /// The most shards that one object has on the disk.
     pub shards: usize,
 }
@@ -36,7 +36,7 @@ pub struct SharedDisk {
 pub(crate) fn find_backing(drive: &LocalDrive, node: NodeId) -> DriveBacking {
     let names = |device| disk_names(device).into_iter().take(DISKS_MAX).collect();
     DriveBacking {
-        host: boot_id().unwrap_or_else(|| node.as_u64().to_string()),
+        host: boot_id().unwrap_or_else(|| node.to_string()),
         device: drive.device(),
         disks: names(drive.device()),
         metadata_disks: drive.metadata_device().map(names).unwrap_or_default(),
@@ -45,7 +45,7 @@ pub(crate) fn find_backing(drive: &LocalDrive, node: NodeId) -> DriveBacking {
 
 /// Divides the space of each file system among its drives, so that sums count it once. Omits drives
 /// of unknown size.
-pub fn space_shares(drives: &[NodeDriveStatus]) -> BTreeMap<u16, SpaceShare> {
+pub fn space_shares(drives: &[NodeDriveStatus]) -> BTreeMap<DriveNumber, SpaceShare> {
     let measured = || drives.iter().filter(|drive| drive.total > 0);
     let mut counts: BTreeMap<_, u64> = BTreeMap::new();
     for backing in measured().flat_map(|drive| &drive.backing) {
@@ -82,7 +82,7 @@ fn group_by_disk(
     drives: &[NodeDriveStatus],
     disks_of: fn(&DriveBacking) -> BTreeSet<&String>,
 ) -> Vec<SharedDisk> {
-    let mut disks: BTreeMap<_, Vec<u16>> = BTreeMap::new();
+    let mut disks: BTreeMap<_, Vec<DriveNumber>> = BTreeMap::new();
     for drive in drives {
         let Some(backing) = &drive.backing else {
             continue;
@@ -128,7 +128,7 @@ mod tests {
 
     fn rows() -> LayoutRows {
         LayoutRows::new(
-            &layout::Layout::new(4, 2, 0..8),
+            &layout::Layout::new(4, 2, (0..8).map(NodeId::new)),
             placement::ConfiguredParity::default(),
         )
     }
@@ -136,7 +136,7 @@ mod tests {
     #[test]
     fn partitions_share_a_disk_but_no_space_and_hosts_share_neither() {
         let drive = |number, host: &str, device| NodeDriveStatus {
-            number,
+            number: DriveNumber::new(number),
             total: 100,
             backing: Some(DriveBacking {
                 host: host.to_owned(),
@@ -157,7 +157,7 @@ mod tests {
         let disks = shared_disks(&rows(), &drives)
             .into_iter()
             .map(|disk| disk.drives);
-        assert_eq!(Vec::from_iter(disks), [[0, 1, 4]]);
+        assert_eq!(Vec::from_iter(disks), [[0, 1, 4].map(DriveNumber::new)]);
         assert_eq!(drives_per_disk(&rows(), &drives), 2);
         assert_eq!(drives_per_disk(&rows(), &drives[2..]), 1);
     }
@@ -165,7 +165,7 @@ mod tests {
     #[test]
     fn drives_on_separate_disks_share_the_disk_of_their_metadata() {
         let drives = [0, 1, 2].map(|number| NodeDriveStatus {
-            number,
+            number: DriveNumber::new(number),
             backing: Some(DriveBacking {
                 disks: vec![format!("hdd{number}")],
                 metadata_disks: vec!["ssd".to_owned()],

@@ -10,6 +10,7 @@ use futures_util::future::BoxFuture;
 use layout::Layout;
 use membership::NodeDriveStatus;
 use server_config::Config;
+use types::Epoch;
 
 use crate::drive_handle::DriveHandle;
 use crate::error::DiscoveryError;
@@ -86,7 +87,7 @@ pub fn check_rows(state: &State, topology: &Topology) -> Result<(), StateInitErr
     let is_misnumbered = |handle: &Arc<DriveHandle>| {
         layout
             .drive(handle.number())
-            .is_none_or(|entry| entry.node != handle.node().as_u64())
+            .is_none_or(|entry| entry.node != handle.node())
     };
     if topology.registry().revision == 0
         && !layout.drives.is_empty()
@@ -123,11 +124,12 @@ pub fn check_not_replaced(state: &State, topology: &Topology) -> Result<(), Stat
     let has_successor = |drive: &&Arc<LocalDrive>| {
         let assigned = state.assignments.get(&drive.identity().number);
         // A new drive has no fence, and one that the state has lost has a later one.
-        let fence = drive.highest_fence().as_u64();
+        let fence = drive.highest_fence();
         assigned.is_some_and(|assigned| {
             assigned.in_quorum
                 && !assigned.accept_stale
-                && (1..assigned.admitted_epoch).contains(&fence)
+                && fence != Epoch::ZERO
+                && fence < assigned.admitted_epoch
         })
     };
     let drives = topology.open_drives();
@@ -325,7 +327,7 @@ pub fn initial_layout(topology: &Topology, reports: &[NodeDriveStatus]) -> Layou
     let layout = Layout::new(
         code.width,
         code.parity,
-        handles.iter().map(|handle| handle.node().as_u64()),
+        handles.iter().map(|handle| handle.node()),
     );
     let capacities = Vec::from_iter(handles.iter().map(|handle| {
         reports

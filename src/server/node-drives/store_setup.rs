@@ -9,7 +9,7 @@ use health::drives_to_read;
 use layout::Layout;
 use placement::{ConfiguredParity, drives_per_node};
 use store::{Store, StoreConfig, StoreServices};
-use types::{Epoch, NodeId};
+use types::{DriveNumber, Epoch};
 
 use crate::drive_handle::DriveHandle;
 use crate::initial_layout::Code;
@@ -71,7 +71,7 @@ fn log_weak_protection(topology: &Topology, layout: &Layout, parity: ConfiguredP
     if let Err(error) = code.check(parity) {
         tracing::warn!(%error, parity = geometry.parity(), "the configured parity is too high for the layout; using the highest possible one");
     }
-    let node_of = |drive: &u16| Some(NodeId::new(layout.drive(*drive)?.node));
+    let node_of = |drive: &DriveNumber| Some(layout.drive(*drive)?.node);
     let counts = layout
         .rows
         .iter()

@@ -28,10 +28,10 @@ use placement::ConfiguredParity;
 use secret_adoption::PendingSecret;
 use server_host::fs_check::FsPolicy;
 use tokio::task::JoinSet;
-use types::{DeploymentId, NodeId};
+use types::{DeploymentId, DriveNumber, NodeId};
 
 use crate::drive_handle::DriveHandle;
-use crate::registry::{Arguments, NO_NODE};
+use crate::registry::Arguments;
 use crate::tracer::DriveTraces;
 
 pub use bootstrap_files::{
@@ -70,7 +70,7 @@ pub struct Topology {
     /// The drives and nodes at startup, which lead to the current ones.
     pub(crate) hardware: Hardware,
     /// The local drives that this node does not need in order to start.
-    pub released_drives: Mutex<Vec<u16>>,
+    pub released_drives: Mutex<Vec<DriveNumber>>,
     /// See [`Self::layout_view`].
     pub(crate) row_cache: RowCache,
     /// Whether all local drives are new, so that they hold no cluster state.
@@ -120,7 +120,7 @@ impl Topology {
     /// or loses its last.
     pub fn is_single_node(&self) -> bool {
         let mut owners = self.hardware.drives.iter().map(|handle| handle.node());
-        owners.all(|owner| owner == self.node_id || owner == NO_NODE)
+        owners.all(|owner| owner == self.node_id || owner == NodeId::NONE)
     }
 
     /// Returns the local handles as trait objects, for crates that store node-local data.
@@ -137,7 +137,7 @@ impl Topology {
     }
 
     /// Returns the local drives that count toward the read quorum.
-    pub fn intact_drives(&self) -> Vec<u16> {
+    pub fn intact_drives(&self) -> Vec<DriveNumber> {
         let mut drives = self.open_drives();
         drives.retain(|drive| {
             drive.rebuild_state() == RebuildState::InSync

@@ -12,7 +12,7 @@ use rpc::{Admission, Peers, RpcServer};
 use store::Store;
 use support::next_tick;
 use tokio::time::{Instant, timeout_at};
-use types::{DriveId, Epoch};
+use types::{DriveId, DriveNumber, Epoch};
 
 use crate::handle::StatusPublisher;
 
@@ -97,12 +97,12 @@ fn apply(topology: &Topology, cluster_state: &ClusterState, host: &RpcServer, pe
     peers.admissions().set(assignments);
 }
 
-fn admissions(state: &State) -> BTreeMap<u16, Admission> {
+fn admissions(state: &State) -> BTreeMap<DriveNumber, Admission> {
     // A state restored from a backup may lack admissions, but must still rank as newer.
     let membership_epoch = state
         .membership_epoch()
         .max(Epoch::new(state.generation, 0));
-    let admission = |(pos, assignment): (&u16, &cluster_state::DriveAssignment)| {
+    let admission = |(pos, assignment): (&DriveNumber, &cluster_state::DriveAssignment)| {
         let admission = Admission {
             drive: DriveId::parse(&assignment.drive).ok(),
             membership_epoch,

@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use quorum::bootstrap::{Acceptor, PaxosRequest, PaxosResponse as Vote};
 use rpc::JoinKey;
 use server_host::clock_ms;
-use types::{DeploymentId, NodeId};
+use types::{DeploymentId, DriveNumber, NodeId};
 
 use crate::acceptor_storage::AcceptorStorage;
 use crate::error::BootstrapError;
@@ -69,7 +69,7 @@ pub(crate) struct Bootstrapper {
     /// The cluster state, once it is open.
     pub(crate) cluster_state: Mutex<Weak<ClusterState>>,
     /// The drives to report as intact while this node waits to rebuild its other drives.
-    pub(crate) unopened_drives: Vec<u16>,
+    pub(crate) unopened_drives: Vec<DriveNumber>,
     /// Set if this node has drives of a deployment, but not its secret.
     pub(crate) share_exchange: OnceLock<Arc<ShareExchange>>,
 }
@@ -147,7 +147,7 @@ impl Bootstrapper {
         };
         Hello {
             deployment: deployment.map(DeploymentId::to_bytes),
-            from: self.node_id.as_u64(),
+            from: self.node_id,
             drives: self.drives.clone(),
             clock_ms: clock_ms(),
         }

@@ -16,7 +16,7 @@ use node_drives::error::SecretError;
 use node_drives::topology::Topology;
 use server_config::LossConsent;
 use tokio::task::block_in_place;
-use types::RecordKind;
+use types::{NamespaceId, RecordKind};
 
 /// Records per page when scanning for objects without a bucket.
 const SCAN_PAGE_LEN: usize = 256;
@@ -194,7 +194,7 @@ async fn find_orphans(
                 && record_key.space() == KeySpace::Objects
                 && !buckets.contains_key(&record_key.bucket().as_u64())
             {
-                orphans.insert(record_key.in_namespace(0));
+                orphans.insert(record_key.in_namespace(NamespaceId::ZERO));
             }
         }
         next = page.next;

@@ -60,9 +60,9 @@ impl ForwardTransport for LeaseRouter {
         request: ForwardRequest,
     ) -> ForwardFuture<Result<ForwardResponse, ForwardError>> {
         let lease = self.cluster_state.view().leases.get(slot.index()).copied();
-        let leaseholder = lease.map(|lease| NodeId::new(lease.node));
+        let leaseholder = lease.map(|lease| lease.node);
         let Some(leaseholder) =
-            leaseholder.filter(|node| node.as_u64() > 0 && *node != self.node_id)
+            leaseholder.filter(|node| *node != NodeId::NONE && *node != self.node_id)
         else {
             let reason = "the slot is being handed over".to_owned();
             return Box::pin(async { Err(ForwardError::NotExecuted(reason)) });

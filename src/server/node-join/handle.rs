@@ -17,6 +17,7 @@ use rpc::{Peers, RpcServer};
 use server_http::client_load::ClientLoad;
 use support::next_tick;
 use tokio::time::{Instant, sleep, sleep_until, timeout};
+use types::DriveNumber;
 
 use crate::node_ca::CaManager;
 
@@ -118,7 +119,7 @@ impl StatusPublisher {
             idle: self.load.is_idle(),
             uptime_s,
             started_s,
-            live_nodes: live.map(|member| member.node.as_u64()).collect(),
+            live_nodes: live.map(|member| member.node).collect(),
             applied_index,
             staleness_s: self.cluster_state.staleness().as_secs(),
             faults: node.as_ref().map(|node| node.faults()).unwrap_or_default(),
@@ -162,7 +163,7 @@ impl StatusPublisher {
 
     /// Returns the peer's address, number and reason of each drive that a serving peer reports as
     /// offline.
-    fn offline_remote_drives(&self) -> BTreeSet<(String, u16, String)> {
+    fn offline_remote_drives(&self) -> BTreeSet<(String, DriveNumber, String)> {
         let mut offline = BTreeSet::new();
         let peers = self
             .members
@@ -196,7 +197,7 @@ impl ClusterHandle {
         Box::pin(async move {
             self.publisher.set_serving(false);
             let cluster_state = &self.publisher.cluster_state;
-            let node = self.process.0.as_u64();
+            let node = self.process.0;
             let start = self.process.1.as_u64();
             let handed_over = async {
                 let mut changes = cluster_state.watch_applied();

@@ -26,7 +26,7 @@ pub(crate) async fn run(publisher: Arc<StatusPublisher>) {
         let applied = *publisher.cluster_state.watch_applied().borrow();
         let eligible = eligible_leaseholders(&publisher.members, &nodes, applied).into_iter();
         let (drained, others): (Vec<_>, Vec<_>) =
-            eligible.partition(|(node, _)| state.rollouts.drained.contains(&node.as_u64()));
+            eligible.partition(|(node, _)| state.rollouts.drained.contains(&node));
         if others.is_empty() { drained } else { others }
     };
     maintenance::run_lease_allocator(cluster_state, candidates, changes).await;
@@ -36,7 +36,7 @@ pub(crate) async fn run(publisher: Arc<StatusPublisher>) {
 fn active_nodes(topology: &Topology, state: &State) -> BTreeSet<NodeId> {
     let mut nodes = topology.nodes();
     // A restored layout may lack all present nodes, and is replaced only after one has started.
-    nodes.retain(|node| state.may_lack_drives() || state.may_hold_leases(node.as_u64()));
+    nodes.retain(|node| state.may_lack_drives() || state.may_hold_leases(*node));
     nodes
 }
 

@@ -16,7 +16,7 @@ use server_host::shutdown::ServiceControl;
 use store::Store;
 use support::next_tick;
 use tokio::time::{Instant, sleep, timeout_at};
-use types::DriveId;
+use types::{DriveId, DriveNumber};
 
 use crate::registry_sync::{REMOVAL_DELAY, commit_registry, next_registry, persist_registry};
 use crate::services::export_drive;
@@ -25,14 +25,14 @@ const POLL_INTERVAL: Duration = Duration::from_millis(250);
 const RETRY_INTERVAL: Duration = Duration::from_secs(20);
 
 /// Returns whether a drive is drained or lost, and no slot needs it.
-fn is_vacated(layout: &Layout, drive: u16) -> bool {
+fn is_vacated(layout: &Layout, drive: DriveNumber) -> bool {
     let is_lost = layout.drive(drive).is_some_and(|entry| entry.is_lost);
     layout.is_drained(drive) || is_lost && !layout.needs_drive(drive)
 }
 
 /// Returns the drives that should store a node's cluster state: those in use, or else its spares.
 /// A node that leaves as a whole keeps all of them.
-fn choose_members(layout: &Layout, usable: Vec<u16>) -> Vec<u16> {
+fn choose_members(layout: &Layout, usable: Vec<DriveNumber>) -> Vec<DriveNumber> {
     let mut staying = usable.clone();
     staying.retain(|drive| !is_vacated(layout, *drive));
     let mut in_use = staying.clone();
@@ -49,7 +49,11 @@ fn choose_members(layout: &Layout, usable: Vec<u16>) -> Vec<u16> {
 
 /// Returns whether a node that cannot store Raft records should start a new copy on `chosen`: all of
 /// these are online, and the members that it has given up leave no majority.
-fn needs_new_copy(members: &[u16], chosen: &[u16], is_online: impl Fn(u16) -> bool) -> bool {
+fn needs_new_copy(
+    members: &[DriveNumber],
+    chosen: &[DriveNumber],
+    is_online: impl Fn(DriveNumber) -> bool,
+) -> bool {
     let gone = members
         .iter()
         .filter(|drive| !chosen.contains(drive) && !is_online(**drive));
@@ -64,7 +68,7 @@ struct Target {
     registry: (u64, u64),
     open: Vec<DriveId>,
     /// The drives for the cluster state and the shares of the secret.
-    members: Vec<u16>,
+    members: Vec<DriveNumber>,
 }
 
 /// Keeps the store, the RPC server and the local drives in line with the topology.
@@ -73,7 +77,7 @@ pub(crate) struct DriveSync {
     cluster_state: Arc<ClusterState>,
     store: Arc<Store>,
     host: Arc<RpcServer>,
-    attached: BTreeSet<u16>,
+    attached: BTreeSet<DriveNumber>,
     /// The last target, and when to retry it if it was not reached.
     last: Option<(Target, Option<Instant>)>,
 }
@@ -206,14 +210,14 @@ impl DriveSync {
         true
     }
 
-    fn select_drives(&self, numbers: &[u16]) -> Vec<Arc<dyn Drive>> {
+    fn select_drives(&self, numbers: &[DriveNumber]) -> Vec<Arc<dyn Drive>> {
         let drives = self
             .local_drives()
             .filter(|(drive, _)| numbers.contains(drive));
         drives.map(|(_, handle)| Arc::clone(handle) as _).collect()
     }
 
-    fn set_members(&self, members: &[u16]) {
+    fn set_members(&self, members: &[DriveNumber]) {
         for (drive, handle) in self.local_drives() {
             handle.set_stores_state(members.contains(&drive));
         }
@@ -225,7 +229,7 @@ impl DriveSync {
     }
 
     fn attach_new_drives(&mut self) {
-        for (drive, handle) in (0..).zip(self.topology.all_handles()) {
+        for (drive, handle) in DriveNumber::all().zip(self.topology.all_handles()) {
             if handle.is_removed() || !self.attached.insert(drive) {
                 continue;
             }
@@ -237,14 +241,14 @@ impl DriveSync {
     }
 
     /// Returns this node's drives, including those that were removed since it started.
-    fn local_drives(&self) -> impl Iterator<Item = (u16, &Arc<DriveHandle>)> {
-        (0..)
+    fn local_drives(&self) -> impl Iterator<Item = (DriveNumber, &Arc<DriveHandle>)> {
+        DriveNumber::all()
             .zip(self.topology.all_handles())
             .filter(|(_, handle)| handle.node() == self.topology.node_id)
     }
 
     /// Returns the members of the mirror, and the drives that are ready to become one.
-    fn usable_drives(&self) -> Vec<u16> {
+    fn usable_drives(&self) -> Vec<DriveNumber> {
         let usable = self.local_drives().filter(|(_, handle)| {
             !handle.is_removed() && (handle.stores_state() || handle.status() == Status::Online)
         });
@@ -290,7 +294,7 @@ impl DriveSync {
         self.last = Some((target, (!is_done).then(|| Instant::now() + RETRY_INTERVAL)));
     }
 
-    async fn move_cluster_state(&self, members: &[u16]) -> bool {
+    async fn move_cluster_state(&self, members: &[DriveNumber]) -> bool {
         let is_unchanged = self
             .local_drives()
             .all(|(drive, handle)| handle.stores_state() == members.contains(&drive));
@@ -312,8 +316,13 @@ impl DriveSync {
 #[cfg(test)]
 mod tests {
     use layout::DriveEntry;
+    use types::NodeId;
 
     use super::*;
+
+    fn numbers(drives: impl IntoIterator<Item = u16>) -> Vec<DriveNumber> {
+        drives.into_iter().map(DriveNumber::new).collect()
+    }
 
     #[test]
     fn new_copy_starts_only_when_vacated_drives_leave_no_majority() {
@@ -328,15 +337,16 @@ mod tests {
             (0..4, 2..4, 1..4, false),
             (0..1, 0..0, 0..0, false),
         ] {
-            let (members, chosen) = (Vec::from_iter(members), Vec::from_iter(chosen));
-            let is_needed = needs_new_copy(&members, &chosen, |drive| online.contains(&drive));
+            let (members, chosen) = (numbers(members), numbers(chosen));
+            let is_needed =
+                needs_new_copy(&members, &chosen, |drive| online.contains(&drive.as_u16()));
             assert_eq!(is_needed, expected, "{members:?} {chosen:?} {online:?}");
         }
     }
 
     #[test]
     fn cluster_state_prefers_used_drives_to_spares_and_those_to_vacated_ones() {
-        let mut layout = Layout::new(2, 1, [1, 1]);
+        let mut layout = Layout::new(2, 1, [1, 1].map(NodeId::new));
         layout.drives[1].role = DriveRole::Draining;
         let empty = [
             (DriveRole::Spare, false),
@@ -351,10 +361,7 @@ mod tests {
                 ..DriveEntry::default()
             }));
         for (usable, members) in [(0..5, 0..2), (2..5, 2..3), (3..5, 3..5)] {
-            assert_eq!(
-                choose_members(&layout, usable.collect()),
-                Vec::from_iter(members)
-            );
+            assert_eq!(choose_members(&layout, numbers(usable)), numbers(members));
         }
     }
 }

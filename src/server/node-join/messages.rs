@@ -13,7 +13,7 @@ use proto::{
 };
 use quorum::bootstrap;
 use serde::{Deserialize, Serialize};
-use types::{DeploymentId, NodeId};
+use types::{DeploymentId, DriveNumber, NodeId};
 
 use crate::join_log::Denial;
 
@@ -59,7 +59,7 @@ impl From<BootstrapDecision> for bootstrap::ProposerAction<BootstrapDecision> {
 #[derive(Clone, PartialEq, Eq)]
 pub(crate) struct Hello {
     /// The sender's node ID.
-    pub(crate) from: u64,
+    pub(crate) from: NodeId,
     /// The configured drives of all nodes, one string per argument.
     pub(crate) drives: Vec<String>,
     /// The sender's clock, in milliseconds since the Unix epoch.
@@ -176,7 +176,7 @@ pub(crate) enum JoinResponse {
     /// To [`JoinRequest::ConfirmJoin`]: the token is this node's, but another peer responded first.
     Joined,
     /// To [`JoinRequest::ListIntactDrives`], with the current layout as JSON if it is known.
-    IntactDrives(Vec<u16>, String),
+    IntactDrives(Vec<DriveNumber>, String),
     /// The responder belongs to the caller's deployment and lacks the secret too. Contains its
     /// shares.
     Shares(Bytes),
@@ -186,14 +186,14 @@ pub(crate) enum JoinResponse {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct WireBallot {
     round: u64,
-    node: u64,
+    node: NodeId,
 }
 
 impl From<bootstrap::ProposalId> for WireBallot {
     fn from(ballot: bootstrap::ProposalId) -> Self {
         Self {
             round: ballot.round,
-            node: ballot.node.as_u64(),
+            node: ballot.node,
         }
     }
 }
@@ -202,7 +202,7 @@ impl From<WireBallot> for bootstrap::ProposalId {
     fn from(ballot: WireBallot) -> Self {
         Self {
             round: ballot.round,
-            node: NodeId::new(ballot.node),
+            node: ballot.node,
         }
     }
 }
@@ -329,7 +329,7 @@ mod tests {
     fn hello(drives: &str, minutes: u64) -> Hello {
         Hello {
             deployment: None,
-            from: 1,
+            from: NodeId::new(1),
             drives: drives.split(' ').map(str::to_owned).collect(),
             clock_ms: minutes * 60_000,
         }

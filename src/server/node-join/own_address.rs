@@ -7,7 +7,6 @@ use node_drives::registry::SINGLE_NODE_ID;
 use node_drives::resolved_config::ResolvedConfig;
 use server_config::{Address, NodeAddress, find_local_node};
 use server_host::interfaces;
-use types::NodeId;
 
 use crate::error::ClusterError;
 
@@ -25,7 +24,7 @@ pub(crate) async fn check_registered_address(
 
 /// Returns whether an address names this machine and `port`.
 pub fn is_local(address: &NodeAddress, port: u16) -> BoxFuture<'static, bool> {
-    let nodes = BTreeMap::from([(NodeId::new(SINGLE_NODE_ID), address.clone())]);
+    let nodes = BTreeMap::from([(SINGLE_NODE_ID, address.clone())]);
     let host = String::new();
     Box::pin(async move {
         let found = find_local_node(&nodes, &Address { host, port }, &interfaces()).await;

@@ -25,7 +25,7 @@ use rpc::{Peers, Probe};
 use server_config::{Config, LossConsent, RecoveryMode, find_local_node};
 use server_host::interfaces;
 use tokio::task::spawn_blocking;
-use types::DeploymentId;
+use types::{DeploymentId, NodeId};
 
 use crate::data_loss;
 use crate::data_loss::LossError;
@@ -207,12 +207,12 @@ async fn check_peers_share_ca(
 
 /// A node whose drives are open for an offline command.
 struct StoppedNode {
-    node_id: u64,
+    node_id: NodeId,
     topology: Arc<Topology>,
     /// The newest node CA on the drives.
     node_ca: NodeCa,
     /// The address of each other node.
-    peers: BTreeMap<u64, String>,
+    peers: BTreeMap<NodeId, String>,
     transport: Arc<dyn RaftTransport>,
     consent: LossConsent,
 }
@@ -258,23 +258,23 @@ impl StoppedNode {
             .iter()
             .filter(|(node, _)| **node != node_id);
         Ok(Self {
-            node_id: node_id.as_u64(),
+            node_id,
             topology,
             node_ca: ca.current(),
             peers: others
-                .map(|(node, address)| (node.as_u64(), address.clone()))
+                .map(|(node, address)| (*node, address.clone()))
                 .collect(),
             transport: Arc::new(RaftRpcClient(peers)),
             consent,
         })
     }
 
-    async fn query_peers(&self) -> BTreeMap<u64, PeerRaftStatus> {
-        let peers: Vec<u64> = self.peers.keys().copied().collect();
+    async fn query_peers(&self) -> BTreeMap<NodeId, PeerRaftStatus> {
+        let peers: Vec<NodeId> = self.peers.keys().copied().collect();
         query_raft_status(Arc::clone(&self.transport), &peers, PEER_TIMEOUT).await
     }
 
-    fn peer_address(&self, node: u64) -> String {
+    fn peer_address(&self, node: NodeId) -> String {
         self.peers.get(&node).cloned().unwrap_or_default()
     }
 
@@ -482,7 +482,6 @@ mod tests {
     use bytes::Bytes;
     use drive::MetaWrite;
     use server_config::load;
-    use types::NodeId;
 
     use super::*;
     use node_drives::fixture::{DRIVES, TestNode, release};

@@ -78,13 +78,13 @@ impl Registrar<'_> {
         let topology = &self.node.topology;
         let registry = &self.node.config.registry;
         let members = Arc::clone(&self.network.members);
-        let live = move || Vec::from_iter(members.live_members().map(|it| it.node.as_u64()));
+        let live = move || Vec::from_iter(members.live_members().map(|it| it.node));
         let config = ClusterStateConfig {
             drives: topology.drives(),
             was_bootstrapped: registry.revision > 0
                 && registry.deployment == topology.deployment.to_string(),
             cipher: topology.cipher.clone(),
-            node: topology.node_id.as_u64(),
+            node: topology.node_id,
             nodes: topology.raft_nodes(),
             removed_nodes: registry.removed_nodes.clone(),
             transport: Arc::new(RaftRpcClient(Arc::clone(&self.network.peers))),
@@ -216,7 +216,7 @@ impl Registrar<'_> {
         if topology.is_single_node() {
             // With peers, the leader's allocator divides the slots.
             let grant = Command::GrantAllSlots {
-                node: topology.node_id.as_u64(),
+                node: topology.node_id,
                 incarnation: self.acceptor.start.as_u64(),
             };
             cluster_state.propose(grant).await?;

@@ -15,7 +15,6 @@ use rpc::{JOIN_ALPN, JoinKey, Peers, RpcServer};
 use server_host::shutdown::ServiceControl;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
-use types::NodeId;
 
 use crate::messages::BootstrapRequest;
 use crate::peer_acceptor::PeerAcceptor;
@@ -175,15 +174,7 @@ impl PeerSync {
 }
 
 pub(crate) fn reject_removed_nodes(topology: &Topology, host: &RpcServer) {
-    host.reject_nodes(
-        topology
-            .registry()
-            .removed_nodes
-            .iter()
-            .copied()
-            .map(NodeId::new)
-            .collect(),
-    );
+    host.reject_nodes(topology.registry().removed_nodes.iter().copied().collect());
 }
 
 /// Calls [`Topology::store_registry`] on a blocking thread.

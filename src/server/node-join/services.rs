@@ -18,10 +18,10 @@ use types::{NodeId, RequestId};
 pub(crate) struct RaftRpcClient(pub(crate) Arc<Peers>);
 
 impl RaftTransport for RaftRpcClient {
-    fn call(&self, to: u64, request: raft::Request, time_limit: Duration) -> TransportFuture {
+    fn call(&self, to: NodeId, request: raft::Request, time_limit: Duration) -> TransportFuture {
         let peers = Arc::clone(&self.0);
         Box::pin(async move {
-            let call = peers.call_raft(NodeId::new(to), request, time_limit);
+            let call = peers.call_raft(to, request, time_limit);
             match call.await {
                 Ok(response) => Ok(response),
                 Err(CallError::Unreachable(reason) | CallError::Rejected(reason)) => {
@@ -34,8 +34,8 @@ impl RaftTransport for RaftRpcClient {
         })
     }
 
-    fn lost_packets(&self, to: u64) -> u32 {
-        self.0.lost_packets(NodeId::new(to))
+    fn lost_packets(&self, to: NodeId) -> u32 {
+        self.0.lost_packets(to)
     }
 }
 
@@ -46,7 +46,7 @@ impl RpcHandler<raft::Request> for RaftService {
     fn handle_call(&self, from: NodeId, request: raft::Request) -> RpcFuture<raft::Response> {
         let cluster_state = Arc::clone(&self.0);
         Box::pin(async move {
-            let response = cluster_state.handle_request(from.as_u64(), request).await;
+            let response = cluster_state.handle_request(from, request).await;
             response.map_err(|error| CallError::Rejected(error.to_string()))
         })
     }
@@ -100,7 +100,7 @@ impl GossipSender {
 impl GossipOutbox for GossipSender {
     fn send(&self, to: NodeId, message: Bytes) {
         let cluster_state = self.cluster_state.get().and_then(Weak::upgrade);
-        if !cluster_state.is_some_and(|state| state.is_unreachable_from(to.as_u64())) {
+        if !cluster_state.is_some_and(|state| state.is_unreachable_from(to)) {
             self.peers.send_gossip(to, message);
         }
     }

@@ -15,6 +15,7 @@ use server_http::client_load::ClientLoad;
 use store::{ForwardTransport, NoPeers, Store};
 use tokio::sync::watch;
 use tokio::time::sleep;
+use types::NodeId;
 
 use crate::error::ClusterError;
 use crate::forwarding::LeaseRouter;
@@ -164,5 +165,5 @@ async fn announce(publisher: &Arc<StatusPublisher>, tasks: &TaskGroup) {
 /// Returns whether every slot has a leaseholder, so that any key can be written.
 fn all_slots_leased(cluster_state: &ClusterState) -> bool {
     let state = cluster_state.view();
-    !state.leases.is_empty() && state.leases.iter().all(|lease| lease.node > 0)
+    !state.leases.is_empty() && state.leases.iter().all(|lease| lease.node > NodeId::new(0))
 }

@@ -18,7 +18,7 @@ use server_config::Config;
 use server_node::import::{DriveImport, ImportDecision};
 use server_node::local_node::LocalNode;
 use tokio::time::{sleep, timeout};
-use types::NodeId;
+use types::{DriveNumber, NodeId};
 
 use crate::directories::{create_within, for_each_drive};
 use crate::peers::{Detail, FreeingStep, Report, Request, Work, have_reached};
@@ -53,7 +53,7 @@ pub struct Importer {
 pub(crate) struct MinioDrive {
     pub(crate) node: NodeId,
     /// The number of Sarsen's drive inside it.
-    number: u16,
+    number: DriveNumber,
     path: PathBuf,
     /// Whether that drive is online.
     pub(crate) is_online: bool,
@@ -282,7 +282,7 @@ impl Importer {
         loop {
             let is_active = matches!(self.phase(), ImportPhase::Importing | ImportPhase::Merging);
             let leader = self.node.cluster_state.leader().filter(|_| is_active);
-            let work = match leader.map(NodeId::new) {
+            let work = match leader {
                 Some(leader) => self.report_of(leader, Detail::Activity).await.ok(),
                 None => None,
             };

@@ -14,7 +14,7 @@ use futures_util::future::{BoxFuture, try_join_all};
 use minio_drives::{DriveError, DriveFiles, Entry, Layout, Listing, Space};
 use serde::{Deserialize, Serialize};
 use server_node::local_node::LocalNode;
-use types::NodeId;
+use types::{DriveNumber, NodeId};
 
 use crate::peers::{Request, call};
 
@@ -30,7 +30,7 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 #[derive(Clone, Serialize, Deserialize)]
 pub(crate) struct DriveRequest {
     /// The number of Sarsen's drive inside the MinIO drive.
-    pub(crate) drive: u16,
+    pub(crate) drive: DriveNumber,
     operation: Operation,
     is_plain: bool,
     /// The offset of the page in the result.
@@ -187,7 +187,7 @@ async fn execute(
 pub(crate) struct RemoteDrive {
     pub(crate) node: Arc<LocalNode>,
     pub(crate) peer: NodeId,
-    pub(crate) number: u16,
+    pub(crate) number: DriveNumber,
     pub(crate) name: String,
 }
 

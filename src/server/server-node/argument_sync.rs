@@ -124,7 +124,7 @@ impl ArgumentSync<'_> {
         };
         // Drained nodes keep their old arguments until they are switched off.
         let mut nodes = topology.nodes();
-        nodes.retain(|node| !state.is_node_unused(node.as_u64()));
+        nodes.retain(|node| !state.is_node_unused(*node));
         let peers = self
             .node
             .admin_client

@@ -313,7 +313,7 @@ pub fn follow_leader(
                 leader.filter(|_| due <= Instant::now() || has_quota(&cluster_state.view()))
             {
                 let known = sender.borrow().clone();
-                let fetched = known.fetch(&admin_client, NodeId::new(leader)).await;
+                let fetched = known.fetch(&admin_client, leader).await;
                 sender.send_if_modified(|known| {
                     let newer = fetched.filter(|fetched| fetched.is_newer_than(known));
                     newer.map(|newer| *known = newer).is_some()

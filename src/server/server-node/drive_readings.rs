@@ -6,6 +6,7 @@ use metrics_page::{Labels, Page, Scope, labels};
 use node_drives::drive_handle::{DriveHandle, is_online};
 use node_drives::sharing::{SpaceShare, space_shares};
 use node_drives::status::drive_report;
+use types::DriveNumber;
 
 use crate::local_node::LocalNode;
 
@@ -66,7 +67,7 @@ impl LocalNode {
     fn read_drives(&self) -> Vec<DriveReading> {
         let shares = space_shares(&self.drive_reports());
         let (state, view) = (self.cluster_state.view(), self.layout_view());
-        let read = |(drive, handle): (u16, &DriveHandle)| {
+        let read = |(drive, handle): (DriveNumber, &DriveHandle)| {
             let is_online = is_online(handle);
             let share = shares.get(&drive).filter(|_| is_online);
             let SpaceShare { total, free, .. } = share.copied().unwrap_or_default();

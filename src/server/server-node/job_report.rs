@@ -42,7 +42,7 @@ impl LocalNode {
 
     /// Estimates the number of keys in the slots that this node holds.
     pub(crate) fn estimate_leased_keys(&self) -> Option<u64> {
-        let held = (0..Slot::COUNT).filter(|slot| self.store.holds_lease(Slot::new(*slot)));
+        let held = Slot::all().filter(|slot| self.store.holds_lease(*slot));
         self.estimate_keys(held.count())
     }
 

@@ -17,7 +17,7 @@ use rustix::process::{Resource, Rlimit, setrlimit};
 use server_config::Config;
 use server_host::certs::trust::client_config;
 use server_host::tasks::TaskGroup;
-use types::{DeploymentId, NodeId};
+use types::DeploymentId;
 
 use crate::startup::StartedNode;
 
@@ -61,7 +61,7 @@ pub fn spawn_key_tasks(
         keyring: Arc::clone(keyring),
         fetch_key_setup: Box::new(move |node| {
             let admin_client = admin_client.clone();
-            let node = NodeId::new(node);
+
             Box::pin(async move {
                 let response = admin_client
                     .call_with_timeout(node, KeyConfigRequest {}, KEY_SETUP_TIMEOUT)

@@ -8,7 +8,7 @@ use layout::{DriveFacts, DriveRole, Facts, Layout, PreviewError, RECORD_BYTES};
 use membership::NodeDriveStatus;
 use node_drives::sharing::space_shares;
 use node_drives::status::counts_toward_quorum;
-use types::Slot;
+use types::{DriveNumber, Slot};
 
 use crate::bucket_usage::{UnknownSlotUsage, bytes_per_position};
 use crate::local_node::LocalNode;
@@ -24,19 +24,19 @@ const RESERVE_PERCENT: u64 = 2;
 pub fn observe(node: &LocalNode, layout: &Layout) -> Facts {
     let peers = node.admin_client.live_peers();
     let live = peers.map(|peer| peer.node).chain([node.topology.node_id]);
-    let live = BTreeSet::from_iter(live.map(|id| id.as_u64()));
+    let live = BTreeSet::from_iter(live);
     let reports = node.drive_reports().into_iter();
     let is_spare = |drive| {
         layout
             .drive(drive)
             .is_some_and(|entry| entry.role == DriveRole::Spare)
     };
-    let online: BTreeSet<u16> = reports
+    let online: BTreeSet<DriveNumber> = reports
         .filter(|report| !matches!(&*report.state, "offline" | "read-only"))
         .filter(|report| counts_toward_quorum(report) || !is_spare(report.number))
         .map(|report| report.number)
         .collect();
-    let drives = (0..).zip(&layout.drives).map(|(drive, entry)| DriveFacts {
+    let drives = layout.numbered_drives().map(|(drive, entry)| DriveFacts {
         capacity: 0,
         offline_for: (!online.contains(&drive)).then_some(Duration::ZERO),
         is_node_offline: !live.contains(&entry.node),
@@ -120,14 +120,14 @@ async fn measure_rows(
         });
     }
     let capacities = drive_capacities(&stored, &node.drive_reports());
-    for (number, drive) in (0..).zip(&mut facts.drives) {
+    for (number, drive) in DriveNumber::all().zip(&mut facts.drives) {
         drive.capacity = capacities.get(&number).copied().unwrap_or(0);
     }
     Ok((facts, previous_facts))
 }
 
 /// Adds the shards of each slot to the totals of its drives.
-fn add_stored_bytes(stored: &mut BTreeMap<u16, u64>, layout: &Layout, shard_bytes: &[u64]) {
+fn add_stored_bytes(stored: &mut BTreeMap<DriveNumber, u64>, layout: &Layout, shard_bytes: &[u64]) {
     for (row, bytes) in layout.rows.iter().zip(shard_bytes) {
         for drive in row.drives.iter().chain(row.released.keys()) {
             *stored.entry(*drive).or_default() += bytes;
@@ -140,9 +140,9 @@ fn add_stored_bytes(stored: &mut BTreeMap<u16, u64>, layout: &Layout, shard_byte
 /// Drives on one file system get equal parts of it. Data other than `stored` shards is subtracted
 /// in whole percent, so that small changes of the free space do not change a plan.
 fn drive_capacities(
-    stored: &BTreeMap<u16, u64>,
+    stored: &BTreeMap<DriveNumber, u64>,
     reports: &[NodeDriveStatus],
-) -> BTreeMap<u16, u64> {
+) -> BTreeMap<DriveNumber, u64> {
     let shares = space_shares(reports);
     let mut file_systems = BTreeMap::<_, Vec<_>>::new();
     for report in reports {
@@ -177,12 +177,13 @@ fn drive_capacities(
 #[cfg(test)]
 mod tests {
     use membership::DriveBacking;
+    use types::NodeId;
 
     use super::*;
 
     /// Takes the device and free space of each drive. Only the first stores shards, 102,400 bytes.
     fn capacities(drives: [(u64, u64); 2]) -> Vec<u64> {
-        let reports = (0..)
+        let reports = DriveNumber::all()
             .zip(drives)
             .map(|(number, (device, free))| NodeDriveStatus {
                 number,
@@ -197,7 +198,11 @@ mod tests {
                 ..NodeDriveStatus::default()
             });
         let mut stored = BTreeMap::new();
-        add_stored_bytes(&mut stored, &Layout::new(1, 0, [1]), &[100; 1024]);
+        add_stored_bytes(
+            &mut stored,
+            &Layout::new(1, 0, [1].map(NodeId::new)),
+            &[100; 1024],
+        );
         drive_capacities(&stored, &Vec::from_iter(reports))
             .into_values()
             .collect()

@@ -20,6 +20,7 @@ use server_http::tls::Certificates;
 use store::Store;
 use tokio::sync::watch;
 use tokio::time::Instant;
+use types::DriveNumber;
 
 use crate::bucket_usage::UsageSnapshot;
 use crate::heal_jobs::HealJobs;
@@ -60,7 +61,7 @@ pub struct LayoutReport {
     /// The usable capacity that `admin layout apply` would add.
     pub gain_percent: u64,
     /// See [`store::RelocationObstacles::space_shortages`].
-    pub space_shortages: std::collections::BTreeMap<u16, u64>,
+    pub space_shortages: std::collections::BTreeMap<DriveNumber, u64>,
     /// See [`store::RelocationObstacles::error`].
     pub relocation_error: Option<String>,
 }
@@ -143,7 +144,7 @@ impl LocalNode {
     pub(crate) fn expected_node_count(&self) -> usize {
         let nodes = self.topology.nodes().into_iter();
         nodes
-            .filter(|node| !self.cluster_state.is_absent(node.as_u64()))
+            .filter(|node| !self.cluster_state.is_absent(*node))
             .count()
     }
 }

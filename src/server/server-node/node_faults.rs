@@ -1,6 +1,7 @@
 //! Collects the faults of this node and of its peers, for the log and for the advisor.
 
 use server_telemetry::self_check::SelfCheck;
+use types::NodeId;
 
 use crate::local_node::LocalNode;
 
@@ -31,10 +32,10 @@ impl LocalNode {
         let cluster_state = &self.cluster_state;
         let one_way = cluster_state.one_way_callers();
         let live = Vec::from_iter(self.admin_client.live_peers());
-        let fault_of = |(node, address): (u64, String)| {
+        let fault_of = |(node, address): (NodeId, String)| {
             let is_serving = live
                 .iter()
-                .any(|peer| peer.node.as_u64() == node && peer.status.ready);
+                .any(|peer| peer.node == node && peer.status.ready);
             let fault = if one_way.contains(&node) {
                 ONE_WAY
             } else if is_serving && !cluster_state.is_linked_with(node) {

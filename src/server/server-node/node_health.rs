@@ -18,7 +18,7 @@ use proto::Method;
 use proto::admin::{CanSpareRequest, Request, RolloutReportRequest};
 use server_telemetry::health::{HealthView, Phase};
 use tokio::time::{Instant, sleep, timeout};
-use types::{NodeId, Slot};
+use types::{DriveNumber, NodeId, Slot};
 
 use crate::local_node::LocalNode;
 
@@ -57,7 +57,7 @@ impl LocalNode {
         let (healer, state) = (self.store.healer(), self.cluster_state.view());
         let own = self.cluster_state.node();
         // The store applies a grant some time after Raft does.
-        let mut leases = (0..).map(Slot::new).zip(state.leases.iter());
+        let mut leases = Slot::all().zip(state.leases.iter());
         let has_leases =
             leases.all(|(slot, lease)| lease.node != own || self.store.holds_lease(slot));
         let hides_full = |handle: &&Arc<DriveHandle>| {
@@ -102,14 +102,14 @@ impl LocalNode {
 
     fn cluster_with(&self, own: NodeReport, view: &LayoutView) -> Cluster {
         let (peers, cluster_state) = (self.live_peers(), &self.cluster_state);
-        let node = self.topology.node_id.as_u64();
-        let report = |peer: &Member| (peer.node.as_u64(), peer_report(&peer.status, &own));
+        let node = self.topology.node_id;
+        let report = |peer: &Member| (peer.node, peer_report(&peer.status, &own));
         let mut reports = BTreeMap::from_iter(peers.iter().map(report));
         reports.insert(node, own);
         let mut voters = cluster_state.voters();
         // A node that started without its Raft log assumes that all nodes vote.
         if voters.is_empty() {
-            voters.extend(view.drives().map(|(_, handle)| handle.node().as_u64()));
+            voters.extend(view.drives().map(|(_, handle)| handle.node()));
         }
         Cluster {
             rows: Arc::clone(&view.rows),
@@ -131,13 +131,13 @@ impl LocalNode {
     }
 
     /// Returns the drives that store the Raft log.
-    fn raft_drives(&self, view: &LayoutView, peers: &[Member]) -> Vec<u16> {
+    fn raft_drives(&self, view: &LayoutView, peers: &[Member]) -> Vec<DriveNumber> {
         let mut released =
             BTreeSet::from_iter(self.topology.released_drives.lock().iter().copied());
         released.extend(peers.iter().flat_map(|peer| &peer.status.released_drives));
         let state = self.cluster_state.view();
         // A node releases a new spare only after a delay.
-        let is_unused = |drive: &u16| {
+        let is_unused = |drive: &DriveNumber| {
             let entry = state.layout.drive(*drive);
             entry.is_some_and(|entry| entry.role == DriveRole::Spare)
                 && !state.assignments.contains_key(drive)
@@ -153,7 +153,7 @@ impl LocalNode {
         if self.topology.is_single_node() {
             return true;
         }
-        let process = |member: Member| (member.node.as_u64(), member.incarnation.as_u64());
+        let process = |member: Member| (member.node, member.incarnation.as_u64());
         let live = BTreeMap::from_iter(self.admin_client.members().live_members().map(process));
         let is_held = |lease: &Lease| live.get(&lease.node) == Some(&lease.incarnation);
         self.cluster_state.view().leases.iter().all(is_held)
@@ -204,7 +204,7 @@ impl LocalNode {
         }
         // The caller asks these nodes directly whether they have healed their slots.
         for peer in self.live_peers() {
-            let report = cluster.reports.get_mut(&peer.node.as_u64());
+            let report = cluster.reports.get_mut(&peer.node);
             if let Some(report) = report.filter(|_| peer.status.report.is_none()) {
                 report.unscanned_drives = Some(0);
             }
@@ -219,11 +219,11 @@ impl LocalNode {
         }
         let is_stopping = |drive| {
             self.topology.drive(drive).is_some_and(|handle| {
-                handle.node() == node || cluster.drained_nodes.contains(&handle.node().as_u64())
+                handle.node() == node || cluster.drained_nodes.contains(&handle.node())
             })
         };
         let is_needed = || self.store.healer().needs_drives(is_stopping);
-        let blocker = cluster.stop_blocker(node.as_u64());
+        let blocker = cluster.stop_blocker(node);
         blocker.or_else(|| is_needed().then_some(StopBlocker::Reads))
     }
 
@@ -252,11 +252,11 @@ impl LocalNode {
 
     /// Returns whether a shutdown of `node` would gain nothing by waiting for this node to heal.
     pub fn can_spare(&self, node: NodeId) -> bool {
-        let is_on_node = |drive: u16| {
+        let is_on_node = |drive: DriveNumber| {
             let handle = self.topology.drive(drive);
             handle.is_some_and(|handle| handle.node() == node)
         };
-        self.observe_cluster().has_drives_without(node.as_u64())
+        self.observe_cluster().has_drives_without(node)
             && !self.store.healer().depends_on_drives(is_on_node)
     }
 
@@ -264,9 +264,13 @@ impl LocalNode {
     /// do without this node. Does not wait if too few drives would remain anyway.
     pub fn wait_until_unneeded(&self, wait: Duration) -> BoxFuture<'_, ()> {
         Box::pin(async move {
-            let node = self.topology.node_id.as_u64();
+            let node = self.topology.node_id;
             let is_needed_by_peer = || async move {
-                let responses = self.ask_peers(CanSpareRequest { node }).await;
+                let responses = self
+                    .ask_peers(CanSpareRequest {
+                        node: node.as_u64(),
+                    })
+                    .await;
                 responses.into_iter().flatten().any(|peer| !peer.can_spare)
             };
             let waiting = async {

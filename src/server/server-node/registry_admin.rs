@@ -8,6 +8,7 @@ use layout::{DriveEntry, DriveRole, Labels, LayoutChange};
 use node_drives::registry::{Argument, DriveGroup, Registry};
 use node_join::poll_briefly;
 use server_config::{NodeAddress, parse_endpoints};
+use types::DriveNumber;
 
 use crate::growth;
 use crate::local_node::LocalNode;
@@ -43,7 +44,7 @@ pub fn add_endpoints<'a>(
     labels: Labels,
     role: DriveRole,
     own_address: Option<&'a str>,
-) -> BoxFuture<'a, Result<Vec<u16>, RegistryError>> {
+) -> BoxFuture<'a, Result<Vec<DriveNumber>, RegistryError>> {
     Box::pin(async move {
         let own = growth::own_address(node, own_address).map_err(RegistryError::Invalid)?;
         let arguments = parse(own.as_ref(), endpoints).map_err(RegistryError::Invalid)?;
@@ -55,7 +56,7 @@ pub fn add_endpoints<'a>(
             growth::check_new_peers(node, &own, &arguments)
                 .await
                 .map_err(RegistryError::Invalid)?;
-            registry.set_address(node.topology.node_id.as_u64(), &own.to_string());
+            registry.set_address(node.topology.node_id, &own.to_string());
         }
         let (registry, added) = registry
             .with_added(&arguments)
@@ -102,7 +103,7 @@ pub(crate) async fn commit_additions(
         .endpoints()
         .into_iter()
         .skip(first)
-        .map(|drive| drive.node.as_u64());
+        .map(|drive| drive.node);
     let drives = Vec::from_iter(owners.map(|node| DriveEntry {
         node,
         labels: state.node_labels(node).unwrap_or(labels).clone(),
@@ -112,7 +113,7 @@ pub(crate) async fn commit_additions(
     if drives.is_empty() {
         return Ok(());
     }
-    let first = u16::try_from(first).unwrap_or(u16::MAX);
+    let first = DriveNumber::new(u16::try_from(first).unwrap_or(u16::MAX));
     commit(
         node,
         state,
@@ -130,7 +131,7 @@ pub(crate) async fn commit_additions(
 /// would lose its quorum.
 pub fn remove_drives<'a>(
     node: &'a LocalNode,
-    drives: &'a BTreeSet<u16>,
+    drives: &'a BTreeSet<DriveNumber>,
     are_destroyed: bool,
 ) -> BoxFuture<'a, Result<(), RegistryError>> {
     Box::pin(async move {
@@ -147,7 +148,8 @@ pub fn remove_drives<'a>(
                 )));
             }
         }
-        let is_needed = |drive: &u16| layout.is_drained(*drive) && !is_safe_to_unplug(node, *drive);
+        let is_needed =
+            |drive: &DriveNumber| layout.is_drained(*drive) && !is_safe_to_unplug(node, *drive);
         if !are_destroyed && drives.iter().any(is_needed) {
             return Err(RegistryError::Busy("a drive may still hold cluster state; start its node, and wait until `sarsen admin layout status` reports it as safe to unplug".to_owned()));
         }
@@ -163,7 +165,7 @@ pub fn remove_drives<'a>(
         let live = node
             .admin_client
             .live_peers()
-            .map(|peer| peer.node.as_u64())
+            .map(|peer| peer.node)
             .chain([node.cluster_state.node()]);
         let remaining =
             live.filter(|node| voters.contains(node) && !registry.removed_nodes.contains(node));
@@ -189,7 +191,7 @@ pub fn remove_drives<'a>(
 
 /// Returns whether a drive can be erased even while all nodes are stopped: no slot needs it, and
 /// either its node has moved the cluster state to other drives, or the whole node is unneeded.
-pub fn is_safe_to_unplug(node: &LocalNode, drive: u16) -> bool {
+pub fn is_safe_to_unplug(node: &LocalNode, drive: DriveNumber) -> bool {
     let state = node.cluster_state.view();
     let is_drained = state.layout.is_drained(drive) && !state.may_lack_drives();
     let Some(owner) = state
@@ -209,7 +211,7 @@ pub fn is_safe_to_unplug(node: &LocalNode, drive: u16) -> bool {
 
 /// Returns the drives that must stay in place even if they are empty, each with cause and
 /// remedy. This does not apply if their whole node leaves.
-pub fn pinned_drives(node: &LocalNode) -> BTreeMap<u16, String> {
+pub fn pinned_drives(node: &LocalNode) -> BTreeMap<DriveNumber, String> {
     node.admin_client
         .live_peers()
         .flat_map(|peer| peer.status.pinned_drives)
@@ -225,7 +227,7 @@ pub fn is_group_drained(node: &LocalNode, group: &DriveGroup) -> bool {
         .all(|drive| is_safe_to_unplug(node, *drive))
 }
 
-fn is_released(node: &LocalNode, drive: u16) -> bool {
+fn is_released(node: &LocalNode, drive: DriveNumber) -> bool {
     let is_local = node.topology.released_drives.lock().contains(&drive);
     is_local
         || node

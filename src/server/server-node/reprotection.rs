@@ -13,6 +13,7 @@ use maintenance::MaintenanceConfigWatch;
 use rollout::RolloutState;
 use support::{Backoff, tick};
 use tokio::task::spawn_blocking;
+use types::{DriveNumber, Epoch, NodeId};
 
 use crate::layout_facts::{measure, observe};
 use crate::local_node::{LayoutReport, LocalNode};
@@ -64,7 +65,7 @@ pub enum Exemption {
 
 impl Exemption {
     /// Returns the exemption of a node.
-    pub fn of(rollouts: &RolloutState, node: u64) -> Option<Self> {
+    pub fn of(rollouts: &RolloutState, node: NodeId) -> Option<Self> {
         if rollouts.drained.contains(&node) {
             return Some(Self::Drained);
         }
@@ -107,9 +108,9 @@ impl OutageTimer {
 /// The leader's observations of the drives.
 #[derive(Default)]
 struct LayoutMonitor {
-    timers: BTreeMap<u16, OutageTimer>,
+    timers: BTreeMap<DriveNumber, OutageTimer>,
     /// The plan revision, and which drives were online, at the last poll.
-    situation: (u64, Vec<bool>),
+    situation: (Epoch, Vec<bool>),
     /// The number of attempts in that situation, and the time of the next.
     retry: Option<(u32, Instant)>,
     gain_checked_at: Option<Instant>,
@@ -120,7 +121,7 @@ impl LayoutMonitor {
     async fn poll(&mut self, node: &LocalNode, layout: &Layout, policy: RepairPolicy) {
         let mut facts = observe(node, layout);
         let (state, now) = (node.cluster_state.view(), Instant::now());
-        for ((number, entry), drive) in (0..).zip(&layout.drives).zip(&mut facts.drives) {
+        for ((number, entry), drive) in layout.numbered_drives().zip(&mut facts.drives) {
             self.timers.entry(number).or_default().update(
                 drive,
                 Exemption::of(&state.rollouts, entry.node),
@@ -279,13 +280,17 @@ mod tests {
                 status,
                 is_staged: true,
                 halt_reason: None,
-                nodes: [(1, participant(phase)), (2, participant(Phase::Staged))].into(),
+                nodes: [
+                    (NodeId::new(1), participant(phase)),
+                    (NodeId::new(2), participant(Phase::Staged)),
+                ]
+                .into(),
             };
             let rollouts = RolloutState {
                 current: Some(rollout),
                 ..RolloutState::default()
             };
-            [1, 2].map(|node| Exemption::of(&rollouts, node))
+            [1, 2].map(|node| Exemption::of(&rollouts, NodeId::new(node)))
         };
         assert_eq!(
             exemptions(Status::Running, Phase::Restarting),

@@ -12,6 +12,7 @@ use server_telemetry::health::Phase;
 use server_telemetry::router::MonitoredNode;
 use support::tick;
 use tokio::time::Instant;
+use types::NodeId;
 
 use crate::heal_status::PROGRESS_LOG_INTERVAL;
 use crate::local_node::LocalNode;
@@ -24,7 +25,7 @@ const LINK_FAULT_POLLS: u8 = 5;
 
 /// The status that was last logged.
 struct StatusLog {
-    offline_since: BTreeMap<u64, Instant>,
+    offline_since: BTreeMap<NodeId, Instant>,
     blocker: Option<WriteBlocker>,
     failed_checks: BTreeSet<&'static str>,
     faulty_peers: BTreeSet<String>,
@@ -69,9 +70,9 @@ pub fn run(node: Arc<LocalNode>) -> BoxFuture<'static, ()> {
 }
 
 impl StatusLog {
-    fn update_nodes(&mut self, nodes: Vec<(u64, String)>, live: &[Member]) {
+    fn update_nodes(&mut self, nodes: Vec<(NodeId, String)>, live: &[Member]) {
         for (node, address) in nodes {
-            let member = live.iter().find(|member| member.node.as_u64() == node);
+            let member = live.iter().find(|member| member.node == node);
             match (member, self.offline_since.get(&node)) {
                 (None, None) => {
                     tracing::warn!(peer = address, "node is offline");

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use auth::{AccessKey, Identity, MalformedPolicy, Owner, Policy, PolicySet, PublicAcls, built_in};
 use cluster_state::State;
 use parking_lot::{Mutex, RwLock};
-use types::{BucketId, BucketName};
+use types::{BucketId, BucketName, Epoch};
 
 use crate::guardrails::Guardrails;
 use crate::key_owner::{AccessKeyOwner, AttachedPolicies};
@@ -79,8 +79,8 @@ impl<K: Hash + Eq, V: PartialEq + Clone> VersionedCache<K, V> {
 pub(crate) struct PolicyCache {
     buckets: VersionedCache<BucketId, String>,
     sessions: VersionedCache<String, String>,
-    named: VersionedCache<String, u64>,
-    service_accounts: VersionedCache<String, u64>,
+    named: VersionedCache<String, Epoch>,
+    service_accounts: VersionedCache<String, Epoch>,
     /// The current guardrails, which decide whether a public bucket policy applies.
     pub(crate) guardrails: RwLock<Guardrails>,
 }
@@ -208,7 +208,7 @@ impl PolicyCache {
             None => {
                 let text = built_in(name)?;
                 self.named
-                    .get_or_parse(name, &0, 0, || Policy::parse_for_identity(text))
+                    .get_or_parse(name, &Epoch::ZERO, 0, || Policy::parse_for_identity(text))
             }
         };
         ok_or_log(name, policy)

@@ -54,7 +54,7 @@ pub fn delete_bucket<'a>(
             name: name.to_owned(),
             id: id.as_u64(),
         };
-        let since = cluster_state.propose(begin).await?.as_u64();
+        let since = cluster_state.propose(begin).await?;
         let result = async {
             // Wait for requests that started before the bucket was closed, so that the check sees
             // their writes.
@@ -105,7 +105,7 @@ async fn drain(store: &Store, bucket: BucketId) -> Result<(), store::Error> {
     store.drain(bucket).await
 }
 
-fn end_deletion(name: &str, id: BucketId, empty: bool, since: u64) -> Command {
+fn end_deletion(name: &str, id: BucketId, empty: bool, since: Epoch) -> Command {
     Command::EndDeleteBucket {
         name: name.to_owned(),
         id: id.as_u64(),
@@ -271,7 +271,7 @@ impl BucketStateSource for ClusterBucketState {
     fn versioning(&self, id: BucketId, lease: Epoch) -> Option<Versioning> {
         let state = self.cluster_state.view();
         let (_, bucket) = state.buckets.by_id(id)?;
-        let is_open = !bucket.deleting || lease.as_u64() < bucket.closed_epoch;
+        let is_open = !bucket.deleting || lease < bucket.closed_epoch;
         is_open.then_some(store_versioning(bucket.versioning))
     }
 }

@@ -179,7 +179,7 @@ mod tests {
     fn checkpoint_stores_its_partition_as_one_number() {
         let stored = r#"{"set":65538,"position":[1],"scanned":2,"aborted":3}"#;
         let pass = SetPass::resume(serde_json::from_str(stored).unwrap());
-        assert_eq!((pass.set.namespace, pass.set.index), (1, 2));
+        assert_eq!((pass.set.namespace.as_u16(), pass.set.index), (1, 2));
         assert_eq!(serde_json::to_string(&pass.save()).unwrap(), stored);
     }
 

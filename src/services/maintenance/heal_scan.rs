@@ -267,7 +267,7 @@ pub(crate) async fn wait_for_leases(
     progress: &Progress,
 ) {
     let deadline = Instant::now() + limit;
-    let holds_any = || (0..Slot::COUNT).any(|slot| store.holds_lease(Slot::new(slot)));
+    let holds_any = || Slot::all().any(|slot| store.holds_lease(slot));
     while !holds_any() && Instant::now() < deadline {
         progress.set_waiting("leases");
         sleep(poll_interval).await;

@@ -20,7 +20,7 @@ use store::{Mover, Store};
 use support::{next_tick, tick};
 use tokio::sync::Mutex;
 use tokio::time::{Instant, sleep, timeout, timeout_at};
-use types::{Epoch, NodeId};
+use types::{DriveNumber, Epoch, NamespaceId, NodeId};
 
 use crate::runner::JobRunner;
 
@@ -45,7 +45,7 @@ pub fn run_layout_agent(
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
         let agent = Agent {
-            node: node.as_u64(),
+            node,
             cluster_state,
             store,
             runner,
@@ -65,7 +65,7 @@ pub fn run_layout_agent(
 ///
 /// Lost writes or a restore from a snapshot can undo an earlier purge. A later move to the drive
 /// would reuse the stale records, whose shards may belong to a different position.
-pub fn awaits_purge(state: &State, store: &Store, drive: u16) -> bool {
+pub fn awaits_purge(state: &State, store: &Store, drive: DriveNumber) -> bool {
     let is_due = |assigned: &DriveAssignment| {
         !assigned.in_quorum && store.mover().purged_admission(drive) != assigned.admitted_epoch
     };
@@ -77,21 +77,21 @@ pub fn awaits_purge(state: &State, store: &Store, drive: u16) -> bool {
 }
 
 struct Agent {
-    node: u64,
+    node: NodeId,
     cluster_state: Arc<ClusterState>,
     store: Arc<Store>,
     runner: Arc<JobRunner>,
     /// The newest revision on this node's drives, once they have been read. Held during a write.
-    saved_revision: Mutex<Option<u64>>,
+    saved_revision: Mutex<Option<Epoch>>,
 }
 
 /// Work on one local drive. Each runs at most once at a time.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum DriveTask {
-    Transfer(u16),
-    Purge(u16),
-    PurgeRetired(u16),
-    PurgeUnassigned(u16),
+    Transfer(DriveNumber),
+    Purge(DriveNumber),
+    PurgeRetired(DriveNumber),
+    PurgeUnassigned(DriveNumber),
 }
 
 impl Agent {
@@ -117,7 +117,10 @@ impl Agent {
             layout,
             node: self.node,
             admissions: state.admissions(),
-            health: (0..).take(layout.drives.len()).map(health).collect(),
+            health: DriveNumber::all()
+                .take(layout.drives.len())
+                .map(health)
+                .collect(),
         };
         Some((view, mover))
     }
@@ -137,7 +140,7 @@ impl Agent {
     }
 
     /// Waits until the store has applied a revision.
-    async fn wait_until_enforced(&self, revision: u64) -> Option<()> {
+    async fn wait_until_enforced(&self, revision: Epoch) -> Option<()> {
         let enforced = async {
             while self.store.mover().enforced_revision() < revision {
                 sleep(SYNC_POLL_INTERVAL).await;
@@ -171,8 +174,8 @@ impl Agent {
 
     async fn take_control_steps(&self) {
         // When each recent revision was first seen.
-        let mut revisions = VecDeque::<(Instant, u64)>::new();
-        let mut overdue = 0;
+        let mut revisions = VecDeque::<(Instant, Epoch)>::new();
+        let mut overdue = Epoch::ZERO;
         loop {
             let state = self.cluster_state.view();
             if let Some((view, mover)) = self.view(&state) {
@@ -239,7 +242,7 @@ impl Agent {
             if !layout.is_settled() {
                 tasks.extend([DriveTask::Transfer(drive), DriveTask::Purge(drive)]);
             }
-            if layout.last_namespace > 0 {
+            if layout.last_namespace > NamespaceId::ZERO {
                 tasks.push(DriveTask::PurgeRetired(drive));
             }
             if awaits_purge(&state, &self.store, drive) {

@@ -65,8 +65,11 @@ pub async fn run_lease_allocator(
 /// live leaseholder.
 fn plan_grants(state: &State, live: &[LeaseholderId], is_stable: bool) -> Vec<LeaseGrant> {
     let owner = |slot: usize| {
-        let lease = state.leases.get(slot).filter(|lease| lease.node > 0)?;
-        Some((NodeId::new(lease.node), StartId::new(lease.incarnation)))
+        let lease = state
+            .leases
+            .get(slot)
+            .filter(|lease| lease.node != NodeId::NONE)?;
+        Some((lease.node, StartId::new(lease.incarnation)))
     };
     let held: Vec<Option<LeaseholderId>> = (0..usize::from(Slot::COUNT)).map(owner).collect();
     let is_live = |owner: &Option<LeaseholderId>| owner.is_some_and(|owner| live.contains(&owner));
@@ -74,9 +77,9 @@ fn plan_grants(state: &State, live: &[LeaseholderId], is_stable: bool) -> Vec<Le
         return Vec::new();
     }
     let grant = |((node, start), slots): (LeaseholderId, Vec<Slot>)| LeaseGrant {
-        node: node.as_u64(),
+        node,
         incarnation: start.as_u64(),
-        slots: slots.into_iter().map(Slot::number).collect(),
+        slots,
     };
     balance_leases(&held, live).into_iter().map(grant).collect()
 }
@@ -123,7 +126,7 @@ mod tests {
         assert!(
             regranted
                 .iter()
-                .all(|grant| (grant.node, grant.incarnation) == (1, 9))
+                .all(|grant| (grant.node, grant.incarnation) == (NodeId::new(1), 9))
         );
     }
 }

@@ -13,7 +13,7 @@ use futures_util::future::{BoxFuture, join};
 use store::Store;
 use support::tick;
 use tokio::time::{Instant, sleep};
-use types::Slot;
+use types::{NodeId, Slot};
 
 use crate::stats::MaintenanceStats;
 
@@ -102,9 +102,9 @@ async fn renew(cluster_state: &ClusterState, store: &Store) -> bool {
 /// Returns grants that reassign each slot held by the store to its leaseholder in the cluster
 /// state. A slot in which a multipart version is being copied waits for the next renewal.
 fn renewal_grants(state: &State, store: &Store) -> Vec<LeaseGrant> {
-    let mut held: BTreeMap<(u64, u64), Vec<u16>> = BTreeMap::new();
-    for (slot, lease) in (0..).zip(&state.leases) {
-        if store.can_renew_lease(Slot::new(slot)) {
+    let mut held: BTreeMap<(NodeId, u64), Vec<Slot>> = BTreeMap::new();
+    for (slot, lease) in Slot::all().zip(&state.leases) {
+        if store.can_renew_lease(slot) {
             held.entry((lease.node, lease.incarnation))
                 .or_default()
                 .push(slot);

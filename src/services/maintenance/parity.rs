@@ -18,7 +18,7 @@ use parking_lot::Mutex;
 use store::{ParityCandidate, ParityLimits, Reencoder, Store};
 use support::tick;
 use tokio::time::{Instant, sleep};
-use types::Geometry;
+use types::{Geometry, NamespaceId};
 
 use self::scan::{ScanJob, ScanState};
 use crate::runner::checkpoint::LocalCheckpoint;
@@ -83,7 +83,7 @@ pub fn parity_status(cluster_state: &ClusterState, store: &Store) -> ParityStatu
     }
 }
 
-fn stored_parity(state: &State, namespace: u16) -> StoredParity {
+fn stored_parity(state: &State, namespace: NamespaceId) -> StoredParity {
     state
         .jobs
         .parity
@@ -93,7 +93,7 @@ fn stored_parity(state: &State, namespace: u16) -> StoredParity {
 }
 
 /// Returns the parity that is never reclaimed, or `None` if keys are leaving the namespace.
-fn retained_parity(state: &State, namespace: u16) -> Option<ClassParity> {
+fn retained_parity(state: &State, namespace: NamespaceId) -> Option<ClassParity> {
     let stored = stored_parity(state, namespace);
     (state.layout.namespace == namespace)
         .then(|| stored.retained(state.generation, state.layout.width))
@@ -110,7 +110,7 @@ fn configured_parity(state: &State, store: &Store) -> ClassParity {
 
 /// What the jobs of one namespace share.
 struct NamespaceParity<'a> {
-    id: u16,
+    id: NamespaceId,
     runner: &'a JobRunner,
     cluster_state: &'a ClusterState,
     store: &'a Store,

@@ -10,6 +10,7 @@ use store::{Rebuild, RebuildStep, Store};
 use support::{Backoff, tick};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
+use types::NamespaceId;
 
 use crate::runner::checkpoint::{IndexPosition, LocalCheckpoint};
 use crate::runner::{Extent, Job, JobError, JobRunner, Progress, Step};
@@ -33,7 +34,7 @@ async fn run_namespace(
     runner: &JobRunner,
     store: &Store,
     stats: &MaintenanceStats,
-    namespace: u16,
+    namespace: NamespaceId,
     rebuilt_tx: &watch::Sender<()>,
 ) {
     let key = format!("jobs/rebuild/{namespace:02}");
@@ -71,7 +72,7 @@ async fn run_namespace(
 struct RebuildJob<'a> {
     store: &'a Store,
     stats: &'a MaintenanceStats,
-    namespace: u16,
+    namespace: NamespaceId,
     rebuilt_tx: &'a watch::Sender<()>,
     checkpoint: LocalCheckpoint<IndexPosition>,
     /// `None` before the first step and after the last.

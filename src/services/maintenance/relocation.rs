@@ -59,10 +59,7 @@ impl RelocationJob<'_> {
         if finished.is_empty() && moved == RelocationStats::default() {
             return Ok(());
         }
-        let finished = finished
-            .iter()
-            .map(|(slot, grant)| (slot.number(), grant.as_u64()))
-            .collect();
+        let finished = finished.to_vec();
         let change = LayoutChange::Relocated { finished, moved };
         self.cluster_state.propose(Command::Layout(change)).await?;
         Ok(())

@@ -30,7 +30,7 @@ use kms::Keyring;
 use store::{HealDepth, ObjectMetadata, Store};
 use support::tick;
 use tokio::time::sleep;
-use types::{BucketId, ObjectKey, RecordHeader, SequenceNumber, VersionId};
+use types::{BucketId, NodeId, ObjectKey, RecordHeader, SequenceNumber, VersionId};
 
 use self::job::RewrapPass;
 use self::target::{JobSpec, Target};
@@ -49,7 +49,7 @@ pub struct Rewrapper {
     pub keyring: Arc<Keyring>,
     /// Fetches the description of another node's key source, or `None` if the node does not
     /// respond.
-    pub fetch_key_setup: Box<dyn Fn(u64) -> BoxFuture<'static, Option<String>> + Send + Sync>,
+    pub fetch_key_setup: Box<dyn Fn(NodeId) -> BoxFuture<'static, Option<String>> + Send + Sync>,
     /// Runs the jobs.
     pub runner: Arc<JobRunner>,
 }

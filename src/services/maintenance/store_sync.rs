@@ -57,17 +57,16 @@ impl StoreSync {
         // fence them, so revoke them all.
         if std::mem::replace(&mut self.generation, state.generation) < state.generation {
             let generation_start = Epoch::new(state.generation, 0);
-            (0..Slot::COUNT)
-                .for_each(|slot| store.observe_remote_grant(Slot::new(slot), generation_start));
+            Slot::all().for_each(|slot| store.observe_remote_grant(slot, generation_start));
         }
-        for (slot, lease) in (0..).zip(&state.leases) {
-            if self.leases.get(usize::from(slot)) == Some(lease) || lease.node == 0 {
+        for (slot, lease) in Slot::all().zip(&state.leases) {
+            if self.leases.get(slot.index()) == Some(lease) || lease.node == NodeId::NONE {
                 continue;
             }
             if self.is_local(lease) {
-                store.grant(Slot::new(slot), lease.epoch());
+                store.grant(slot, lease.grant_epoch);
             } else {
-                store.observe_remote_grant(Slot::new(slot), lease.epoch());
+                store.observe_remote_grant(slot, lease.grant_epoch);
             }
         }
         self.leases.clone_from(&state.leases);
@@ -99,17 +98,16 @@ impl StoreSync {
     /// no longer holds, for example because drives rejected the fence. A released lease is never
     /// reused.
     async fn renew_lost_leases(&self, cluster_state: &ClusterState, store: &Store) {
-        let is_lost = |(slot, lease): &(u16, &Lease)| {
-            self.is_local(lease) && !store.holds_lease(Slot::new(*slot))
-        };
-        let lost = (0..).zip(&self.leases).filter(is_lost);
-        let slots: Vec<u16> = lost.map(|(slot, _)| slot).collect();
+        let is_lost =
+            |(slot, lease): &(Slot, &Lease)| self.is_local(lease) && !store.holds_lease(*slot);
+        let lost = Slot::all().zip(&self.leases).filter(is_lost);
+        let slots: Vec<Slot> = lost.map(|(slot, _)| slot).collect();
         if slots.is_empty() {
             return;
         }
         let count = slots.len();
         let grant = LeaseGrant {
-            node: self.local_node.as_u64(),
+            node: self.local_node,
             incarnation: self.start.as_u64(),
             slots,
         };
@@ -124,7 +122,7 @@ impl StoreSync {
     }
 
     fn is_local(&self, lease: &Lease) -> bool {
-        (lease.node, lease.incarnation) == (self.local_node.as_u64(), self.start.as_u64())
+        (lease.node, lease.incarnation) == (self.local_node, self.start.as_u64())
     }
 }
 

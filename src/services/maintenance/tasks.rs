@@ -171,7 +171,10 @@ mod tests {
     use store::{
         HealDepth, ObjectMetadata, Preconditions, PutParams, StoreConfig, StoreServices, Versioning,
     };
-    use types::{BucketId, DeploymentId, DriveId, Epoch, ObjectKey, Slot, StorageClass, Timestamp};
+    use types::{
+        BucketId, DeploymentId, DriveId, DriveNumber, Epoch, NamespaceId, NodeId, ObjectKey, Slot,
+        StorageClass, Timestamp,
+    };
 
     use super::*;
     use crate::{HealJob, MaintenanceConfig};
@@ -198,7 +201,7 @@ mod tests {
             let identity = Identity {
                 deployment: DeploymentId::from_bytes([1; 16]),
                 drive: DriveId::from_bytes([drive_index; 16]),
-                number: drive_index.into(),
+                number: DriveNumber::new(drive_index.into()),
             };
             MemoryDrive::new(identity, u64::from(drive_index))
         };
@@ -212,7 +215,7 @@ mod tests {
             drives: drives
                 .map(|drive| Arc::new(drive) as Arc<dyn Drive>)
                 .collect(),
-            layout: &layout::Layout::new(4, 2, [1; 4]),
+            layout: &layout::Layout::new(4, 2, [1; 4].map(NodeId::new)),
             parity: placement::ConfiguredParity::default(),
             membership: Epoch::default(),
         };
@@ -443,7 +446,10 @@ mod tests {
         }
         sleep_secs(1).await;
         let (slots, fence) = (types::SlotMask::all(), Epoch::new(0, 2));
-        let mut purge = store.mover().purge(0, 0, slots, fence).unwrap();
+        let mut purge = store
+            .mover()
+            .purge(DriveNumber::new(0), NamespaceId::ZERO, slots, fence)
+            .unwrap();
         while purge.step().await.unwrap() {}
         assert_eq!(purge.keys(), 3);
     }
@@ -468,7 +474,7 @@ mod tests {
         sleep_secs(10).await;
         assert!(maintenance.stats().heal_scans() > before);
         let pos = store::VerifiedDrive {
-            drive: 1,
+            drive: DriveNumber::new(1),
             membership_epoch: Epoch::default(),
         };
         assert_eq!(store.healer().verified_drives(), [pos]);

@@ -203,14 +203,11 @@ impl Replicator {
             .stats()
             .into_iter()
             .filter(|stats| stats.pending > 0 && targets.contains(&stats.target));
-        let leases = progress
-            .leases
-            .iter()
-            .map(|(slot, epoch)| (slot.number(), epoch.as_u64()));
+
         let standby_progress = self.standby_progress.lock().clone();
         NodeReport {
             standby_queue: Some(StandbyQueue {
-                leases: leases.collect(),
+                leases: progress.leases.clone(),
                 pending: progress.pending,
                 oldest_ms: progress.oldest.map(|time| time.as_millis()),
                 dead_letters: (progress.dead_letters.iter())

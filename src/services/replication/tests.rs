@@ -7,8 +7,8 @@ use store::{
     WhenFull,
 };
 use types::{
-    DataId, DataLocation, Etag, Foreign, ForeignOrigin, Geometry, RecordHeader, RecordKind,
-    SequenceNumber, StorageClass, Timestamp, VersionId, WriteSet,
+    DataId, DataLocation, Epoch, Etag, Foreign, ForeignOrigin, Geometry, RecordHeader, RecordKind,
+    SequenceNumber, Slot, StorageClass, Timestamp, VersionId, WriteSet,
 };
 
 use crate::decide::{
@@ -111,8 +111,8 @@ impl Site {
 
     /// Returns the report of a node that has loaded all slots.
     fn queue(&self, oldest_ms: Option<u64>) -> StandbyQueue {
-        let leases = (0..)
-            .zip(self.0.leases.iter().map(|lease| lease.epoch().as_u64()))
+        let leases = Slot::all()
+            .zip(self.0.leases.iter().map(|lease| lease.grant_epoch))
             .collect();
         StandbyQueue {
             leases,
@@ -397,7 +397,7 @@ fn report_of_a_former_leaseholder_proves_nothing() {
     let mut site = Site::new(true);
     site.finish_scan(BUCKET);
     let mut stale = site.queue(None);
-    stale.leases[7].1 -= 1;
+    stale.leases[7].1 = Epoch::from_u64(stale.leases[7].1.as_u64() - 1);
     assert_eq!(site.complete_ms(&[stale]), None);
     assert_eq!(site.complete_ms(&[]), None);
 }

@@ -5,7 +5,10 @@ use std::pin::Pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use types::{DataId, DeploymentId, DriveId, Epoch, RecordHeader, RecordKind, SequenceNumber, Slot};
+use types::{
+    DataId, DeploymentId, DriveId, DriveNumber, Epoch, RecordHeader, RecordKind, SequenceNumber,
+    Slot,
+};
 
 use crate::format_level::FormatLevel;
 use crate::heal_watermarks::HealWatermarks;
@@ -82,7 +85,7 @@ pub struct Identity {
     /// The drive's unique ID.
     pub drive: DriveId,
     /// Its index in the deployment's list of drives. A replacement takes over the number.
-    pub number: u16,
+    pub number: DriveNumber,
 }
 
 /// The operating state of a drive.
@@ -356,7 +359,7 @@ pub struct WatermarkUpdate {
     /// The `(drive number, log position)` that other drives have acknowledged. Stored in the next
     /// batch header, so that a rolled-back drive can be detected. Of two numbers that are equal
     /// modulo 16, a drive may keep only the later.
-    pub peer_positions: Vec<(u16, u64)>,
+    pub peer_positions: Vec<(DriveNumber, u64)>,
 }
 
 /// A request to remove records permanently: collected tombstones and the records they hide, void
@@ -561,5 +564,5 @@ pub trait Drive: Send + Sync {
     /// Returns the log position of the last durable batch, and the highest position that this drive
     /// has stored for each peer, by drive number. Further entries for a peer are from its earlier
     /// runs.
-    fn log_positions(&self) -> (u64, Vec<(u16, u64)>);
+    fn log_positions(&self) -> (u64, Vec<(DriveNumber, u64)>);
 }

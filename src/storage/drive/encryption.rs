@@ -149,7 +149,7 @@ fn truncate_hash(hash: &[u8]) -> [u8; MAC_LEN] {
 
 #[cfg(test)]
 pub(crate) mod tests {
-    use types::{DeploymentId, DriveId};
+    use types::{DeploymentId, DriveId, DriveNumber};
 
     use super::*;
 
@@ -161,7 +161,7 @@ pub(crate) mod tests {
         Identity {
             deployment: DeploymentId::from_bytes([deployment; 16]),
             drive: DriveId::from_bytes([drive; 16]),
-            number: 0,
+            number: DriveNumber::new(0),
         }
     }
 

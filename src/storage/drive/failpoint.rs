@@ -6,6 +6,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use parking_lot::{Condvar, Mutex, MutexGuard};
+use types::DriveNumber;
 
 /// The environment variable that holds the path of the plan file.
 const ENV_VAR: &str = "DRIVE_FAILPOINT";
@@ -33,7 +34,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Debug, Clone, Default)]
 pub struct Failpoints {
     trap: Option<Arc<Trap>>,
-    drive: u16,
+    drive: DriveNumber,
 }
 
 /// Failpoint state shared by all drives, armed by the plan file.
@@ -56,8 +57,8 @@ struct CrashPlan {
 /// The progress of each drive, by drive number.
 #[derive(Debug, Default)]
 struct State {
-    hits: BTreeMap<u16, u64>,
-    finished: BTreeSet<u16>,
+    hits: BTreeMap<DriveNumber, u64>,
+    finished: BTreeSet<DriveNumber>,
 }
 
 impl Failpoints {
@@ -74,7 +75,7 @@ impl Failpoints {
         };
         Self {
             trap: std::env::var_os(ENV_VAR).map(trap),
-            drive: 0,
+            drive: DriveNumber::default(),
         }
     }
 
@@ -90,7 +91,7 @@ impl Failpoints {
         };
         Self {
             trap: Some(Arc::new(trap)),
-            drive: 0,
+            drive: DriveNumber::default(),
         }
     }
 
@@ -98,11 +99,16 @@ impl Failpoints {
     #[cfg(test)]
     pub(crate) fn hit_count(&self) -> u64 {
         let trap = self.trap.as_ref().unwrap();
-        trap.state.lock().hits.get(&0).copied().unwrap_or(0)
+        trap.state
+            .lock()
+            .hits
+            .get(&DriveNumber::new(0))
+            .copied()
+            .unwrap_or(0)
     }
 
     /// Returns a handle for the drive with this number.
-    pub(crate) fn for_drive(&self, drive: u16) -> Self {
+    pub(crate) fn for_drive(&self, drive: DriveNumber) -> Self {
         Self {
             trap: self.trap.clone(),
             drive,
@@ -120,7 +126,7 @@ impl Failpoints {
 
 impl Trap {
     #[cold]
-    fn hit(&self, drive: u16, point: &str) {
+    fn hit(&self, drive: DriveNumber, point: &str) {
         if !self.file.exists() {
             return;
         }
@@ -167,10 +173,10 @@ impl CrashPlan {
     }
 
     /// Records a hit, and returns whether the drive must block.
-    fn record_hit(&self, state: &mut State, drive: u16, point: &str) -> bool {
+    fn record_hit(&self, state: &mut State, drive: DriveNumber, point: &str) -> bool {
         let hits = state.hits.entry(drive).or_default();
         *hits += u64::from(point == self.point);
-        if drive >= self.drives {
+        if drive.as_u16() >= self.drives {
             return point == self.point && *hits == self.hit_number;
         }
         if point == self.final_point() && *hits >= self.hit_number {
@@ -201,7 +207,7 @@ mod tests {
     fn stopped_drives_wait_for_continuing_drives() {
         let plan = CrashPlan::parse("commit.before-sync:2:1").unwrap();
         let mut state = State::default();
-        for drive in [0, 1] {
+        for drive in [0, 1].map(DriveNumber::new) {
             assert!(!plan.record_hit(&mut state, drive, "commit.before-sync"));
             assert!(!plan.record_hit(&mut state, drive, "commit.acknowledged"));
         }
@@ -209,10 +215,10 @@ mod tests {
             !plan.all_finished(&state),
             "the plan triggers on the second hit"
         );
-        assert!(plan.record_hit(&mut state, 1, "commit.before-sync"));
-        assert!(!plan.record_hit(&mut state, 0, "commit.before-sync"));
+        assert!(plan.record_hit(&mut state, DriveNumber::new(1), "commit.before-sync"));
+        assert!(!plan.record_hit(&mut state, DriveNumber::new(0), "commit.before-sync"));
         assert!(!plan.all_finished(&state));
-        assert!(!plan.record_hit(&mut state, 0, "commit.acknowledged"));
+        assert!(!plan.record_hit(&mut state, DriveNumber::new(0), "commit.acknowledged"));
         assert!(plan.all_finished(&state));
     }
 
@@ -220,8 +226,8 @@ mod tests {
     fn crashes_at_first_hit_when_no_drive_continues() {
         let plan = CrashPlan::parse("stage.after-sync:1:0").unwrap();
         let mut state = State::default();
-        assert!(!plan.record_hit(&mut state, 2, "stage.before-sync"));
-        assert!(plan.record_hit(&mut state, 2, "stage.after-sync"));
+        assert!(!plan.record_hit(&mut state, DriveNumber::new(2), "stage.before-sync"));
+        assert!(plan.record_hit(&mut state, DriveNumber::new(2), "stage.after-sync"));
         assert!(plan.all_finished(&state));
     }
 
@@ -241,14 +247,14 @@ mod tests {
             state: Mutex::default(),
             changed: Condvar::new(),
         };
-        trap.hit(0, "commit.visible");
+        trap.hit(DriveNumber::new(0), "commit.visible");
         assert!(
             trap.plan.get().is_none(),
             "the plan file does not exist yet"
         );
         std::fs::write(&trap.file, "commit.visible:2:0").unwrap();
-        trap.hit(0, "commit.visible");
-        assert_eq!(trap.state.lock().hits.get(&0), Some(&1));
+        trap.hit(DriveNumber::new(0), "commit.visible");
+        assert_eq!(trap.state.lock().hits.get(&DriveNumber::new(0)), Some(&1));
         assert_eq!(
             trap.plan.get(),
             Some(&CrashPlan::parse("commit.visible:2:0"))
@@ -265,8 +271,8 @@ mod tests {
         };
         let plan = CrashPlan::parse("commit.before-sync:1:2").unwrap();
         let mut state = trap.state.lock();
-        assert!(!plan.record_hit(&mut state, 1, "commit.acknowledged"));
-        assert!(plan.record_hit(&mut state, 2, "commit.before-sync"));
+        assert!(!plan.record_hit(&mut state, DriveNumber::new(1), "commit.acknowledged"));
+        assert!(plan.record_hit(&mut state, DriveNumber::new(2), "commit.before-sync"));
         let started = std::time::Instant::now();
         trap.wait(&plan, &mut state);
         assert!(started.elapsed() >= IDLE_TIMEOUT && !plan.all_finished(&state));

@@ -2,7 +2,7 @@
 //!
 //! Each target adds the checksums that its input lacks, so that mutations reach the parser.
 
-use types::{DeploymentId, DriveId};
+use types::{DeploymentId, DriveId, DriveNumber};
 
 use crate::api::Identity;
 use crate::encryption::{DriveKeys, Secret};
@@ -15,7 +15,7 @@ pub(crate) fn drive_keys() -> DriveKeys {
     let identity = Identity {
         deployment: DeploymentId::from_bytes([1; 16]),
         drive: DriveId::from_bytes([2; 16]),
-        number: 0,
+        number: DriveNumber::new(0),
     };
     DriveKeys::new(&identity, &Secret::new(&[3; 32]))
 }

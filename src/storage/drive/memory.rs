@@ -17,7 +17,7 @@ use bytes::Bytes;
 use disk::Disk;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
-use types::{DataId, DeploymentId, DriveId, RecordKind, SequenceNumber};
+use types::{DataId, DeploymentId, DriveId, DriveNumber, RecordKind, SequenceNumber};
 
 use crate::api::{
     Commit, CommitAck, Discard, Drive, DriveFuture, DriveRecords, Error, Identity, MetaWrite,
@@ -121,7 +121,7 @@ impl MemoryDrive {
         let identity = Identity {
             deployment: DeploymentId::from_bytes([7; 16]),
             drive: DriveId::from_bytes([number + 1; 16]),
-            number: number.into(),
+            number: DriveNumber::new(number.into()),
         };
         Self::new(identity, number.into())
     }
@@ -594,7 +594,7 @@ impl Drive for MemoryDrive {
         })
     }
 
-    fn log_positions(&self) -> (u64, Vec<(u16, u64)>) {
+    fn log_positions(&self) -> (u64, Vec<(DriveNumber, u64)>) {
         self.state.lock().disk.log_positions()
     }
 }

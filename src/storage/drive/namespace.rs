@@ -7,7 +7,7 @@
 
 use std::sync::Arc;
 
-use types::Slot;
+use types::{NamespaceId, Slot};
 
 use crate::api::{
     Commit, Discard, DriveRecords, Error, RecordsRequest, Scan, ScanPage, StageRequest,
@@ -20,22 +20,22 @@ use crate::record_key::RecordKey;
 /// A request that names slots or keys.
 pub trait Qualify: Sized {
     /// Moves the request from namespace 0 to `namespace`, which must be less than
-    /// [`Slot::NAMESPACES`].
+    /// [`NamespaceId::COUNT`].
     ///
     /// # Errors
     ///
     /// [`Error::Io`] for a key whose bucket ID exceeds 56 bits. A scan finds no such key.
-    fn qualify(self, namespace: u16) -> Result<Self, Error>;
+    fn qualify(self, namespace: NamespaceId) -> Result<Self, Error>;
 }
 
 /// The response to a [qualified](Qualify) request.
 pub trait Unqualify {
     /// Moves the response from `namespace` to namespace 0.
     #[must_use]
-    fn unqualify(self, namespace: u16) -> Self;
+    fn unqualify(self, namespace: NamespaceId) -> Self;
 }
 
-fn set_namespace<'a>(slots: impl IntoIterator<Item = &'a mut Slot>, namespace: u16) {
+fn set_namespace<'a>(slots: impl IntoIterator<Item = &'a mut Slot>, namespace: NamespaceId) {
     for slot in slots {
         *slot = slot.in_namespace(namespace);
     }
@@ -46,7 +46,7 @@ fn slots_of(entries: &mut [QueueEntry]) -> impl Iterator<Item = &mut Slot> {
 }
 
 /// Returns the watermarks of the namespace `from` as those of the namespace `to`.
-fn move_marks(marks: &HealWatermarks, from: u16, to: u16) -> HealWatermarks {
+fn move_marks(marks: &HealWatermarks, from: NamespaceId, to: NamespaceId) -> HealWatermarks {
     marks
         .iter()
         .filter(|(slot, _)| slot.namespace() == from)
@@ -55,10 +55,10 @@ fn move_marks(marks: &HealWatermarks, from: u16, to: u16) -> HealWatermarks {
 }
 
 impl Qualify for Arc<RecordKey> {
-    fn qualify(self, namespace: u16) -> Result<Self, Error> {
-        if self.namespace() != 0 {
+    fn qualify(self, namespace: NamespaceId) -> Result<Self, Error> {
+        if self.namespace() != NamespaceId::ZERO {
             Err(Error::Io(std::io::ErrorKind::InvalidInput))
-        } else if namespace == 0 {
+        } else if namespace == NamespaceId::ZERO {
             Ok(self)
         } else {
             Ok(Self::new(self.in_namespace(namespace)))
@@ -67,7 +67,7 @@ impl Qualify for Arc<RecordKey> {
 }
 
 impl Qualify for Commit {
-    fn qualify(mut self, namespace: u16) -> Result<Self, Error> {
+    fn qualify(mut self, namespace: NamespaceId) -> Result<Self, Error> {
         set_namespace(slots_of(&mut self.queued), namespace);
         set_namespace([&mut self.fence.slot], namespace);
         self.record_key = self.record_key.qualify(namespace)?;
@@ -76,7 +76,7 @@ impl Qualify for Commit {
 }
 
 impl Qualify for RecordsRequest {
-    fn qualify(mut self, namespace: u16) -> Result<Self, Error> {
+    fn qualify(mut self, namespace: NamespaceId) -> Result<Self, Error> {
         let fenced = self.raise_fence.as_mut().map(|fence| &mut fence.slot);
         set_namespace(fenced.into_iter().chain([&mut self.slot]), namespace);
         self.record_key = self.record_key.qualify(namespace)?;
@@ -85,7 +85,7 @@ impl Qualify for RecordsRequest {
 }
 
 impl Qualify for Discard {
-    fn qualify(mut self, namespace: u16) -> Result<Self, Error> {
+    fn qualify(mut self, namespace: NamespaceId) -> Result<Self, Error> {
         set_namespace([&mut self.fence.slot], namespace);
         self.record_key = self.record_key.qualify(namespace)?;
         Ok(self)
@@ -93,7 +93,7 @@ impl Qualify for Discard {
 }
 
 impl Qualify for StageRequest {
-    fn qualify(mut self, namespace: u16) -> Result<Self, Error> {
+    fn qualify(mut self, namespace: NamespaceId) -> Result<Self, Error> {
         self.record_key = self.record_key.qualify(namespace)?;
         Ok(self)
     }
@@ -102,8 +102,8 @@ impl Qualify for StageRequest {
 /// The prefix of the result starts with the namespace. Bounds beyond the last bucket ID give an
 /// empty range.
 impl Qualify for Scan {
-    fn qualify(mut self, namespace: u16) -> Result<Self, Error> {
-        let [namespace, _] = namespace.to_le_bytes();
+    fn qualify(mut self, namespace: NamespaceId) -> Result<Self, Error> {
+        let [namespace, _] = namespace.as_u16().to_le_bytes();
         let mut is_beyond_range = false;
         if self.prefix.is_empty() {
             self.prefix.push(0);
@@ -123,17 +123,17 @@ impl Qualify for Scan {
 
 /// The arguments of [`Drive::scan_above`](crate::Drive::scan_above).
 impl Qualify for (Scan, Arc<HealWatermarks>) {
-    fn qualify(self, namespace: u16) -> Result<Self, Error> {
+    fn qualify(self, namespace: NamespaceId) -> Result<Self, Error> {
         let (scan, mut marks) = self;
-        if namespace != 0 {
-            marks = Arc::new(move_marks(&marks, 0, namespace));
+        if namespace != NamespaceId::ZERO {
+            marks = Arc::new(move_marks(&marks, NamespaceId::ZERO, namespace));
         }
         Ok((scan.qualify(namespace)?, marks))
     }
 }
 
 impl Qualify for WatermarkUpdate {
-    fn qualify(mut self, namespace: u16) -> Result<Self, Error> {
+    fn qualify(mut self, namespace: NamespaceId) -> Result<Self, Error> {
         let marked = self.watermarks.iter_mut().map(|mark| &mut mark.slot);
         let floors = self.floors.iter_mut().map(|(slot, _)| slot);
         set_namespace(marked.chain(floors), namespace);
@@ -142,7 +142,7 @@ impl Qualify for WatermarkUpdate {
 }
 
 impl Qualify for QueueWrite {
-    fn qualify(mut self, namespace: u16) -> Result<Self, Error> {
+    fn qualify(mut self, namespace: NamespaceId) -> Result<Self, Error> {
         set_namespace(self.fence.as_mut().map(|fence| &mut fence.slot), namespace);
         let removed = self.remove.iter_mut().map(|id| &mut id.change.slot);
         set_namespace(slots_of(&mut self.insert).chain(removed), namespace);
@@ -151,8 +151,8 @@ impl Qualify for QueueWrite {
 }
 
 impl Qualify for QueueScan {
-    fn qualify(mut self, namespace: u16) -> Result<Self, Error> {
-        if namespace != 0 {
+    fn qualify(mut self, namespace: NamespaceId) -> Result<Self, Error> {
+        if namespace != NamespaceId::ZERO {
             let fences = Arc::make_mut(&mut self.fences).iter_mut();
             set_namespace(fences.map(|fence| &mut fence.slot), namespace);
             set_namespace([&mut self.start.change.slot], namespace);
@@ -162,7 +162,7 @@ impl Qualify for QueueScan {
 }
 
 impl Qualify for QueueRead {
-    fn qualify(mut self, namespace: u16) -> Result<Self, Error> {
+    fn qualify(mut self, namespace: NamespaceId) -> Result<Self, Error> {
         let slots = self.changes.iter_mut().map(|change| &mut change.slot);
         set_namespace(slots, namespace);
         Ok(self)
@@ -171,14 +171,14 @@ impl Qualify for QueueRead {
 
 /// Records name neither their key nor their slot.
 impl Unqualify for DriveRecords {
-    fn unqualify(self, _: u16) -> Self {
+    fn unqualify(self, _: NamespaceId) -> Self {
         self
     }
 }
 
 impl Unqualify for ScanPage {
-    fn unqualify(mut self, namespace: u16) -> Self {
-        if namespace == 0 {
+    fn unqualify(mut self, namespace: NamespaceId) -> Self {
+        if namespace == NamespaceId::ZERO {
             return self;
         }
         for record in &self.records {
@@ -195,25 +195,28 @@ impl Unqualify for ScanPage {
 
 /// Drops the watermarks of other namespaces.
 impl Unqualify for HealWatermarks {
-    fn unqualify(self, namespace: u16) -> Self {
-        move_marks(&self, namespace, 0)
+    fn unqualify(self, namespace: NamespaceId) -> Self {
+        move_marks(&self, namespace, NamespaceId::ZERO)
     }
 }
 
 impl Unqualify for QueuePage {
-    fn unqualify(mut self, namespace: u16) -> Self {
-        if namespace != 0 {
+    fn unqualify(mut self, namespace: NamespaceId) -> Self {
+        if namespace != NamespaceId::ZERO {
             let ids = self.entries.iter_mut().map(|(id, _)| id);
-            set_namespace(ids.chain(&mut self.next).map(|id| &mut id.change.slot), 0);
-            set_namespace(&mut self.fenced, 0);
+            set_namespace(
+                ids.chain(&mut self.next).map(|id| &mut id.change.slot),
+                NamespaceId::ZERO,
+            );
+            set_namespace(&mut self.fenced, NamespaceId::ZERO);
         }
         self
     }
 }
 
 impl Unqualify for Vec<QueueEntry> {
-    fn unqualify(mut self, _: u16) -> Self {
-        set_namespace(slots_of(&mut self), 0);
+    fn unqualify(mut self, _: NamespaceId) -> Self {
+        set_namespace(slots_of(&mut self), NamespaceId::ZERO);
         self
     }
 }

@@ -1,6 +1,6 @@
 //! Record keys, which identify an object, a multipart upload or a part, and their sort order.
 
-use types::{BucketId, ObjectKey, SequenceNumber};
+use types::{BucketId, NamespaceId, ObjectKey, SequenceNumber};
 
 /// The kind of a record key. Each kind has its own index range within a bucket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -109,18 +109,18 @@ impl RecordKey {
         &self.0
     }
 
-    /// Returns the same key in `namespace`, which must be less than [`types::Slot::NAMESPACES`].
-    pub fn in_namespace(&self, namespace: u16) -> Self {
+    /// Returns the same key in `namespace`, which must be less than [`types::NamespaceId::COUNT`].
+    pub fn in_namespace(&self, namespace: NamespaceId) -> Self {
         let mut bytes = self.0.clone();
         if let Some(first) = bytes.first_mut() {
-            *first = namespace.to_le_bytes()[0];
+            *first = namespace.as_u16().to_le_bytes()[0];
         }
         Self(bytes)
     }
 
     /// Returns the namespace.
-    pub fn namespace(&self) -> u16 {
-        self.0.first().map_or(0, |first| (*first).into())
+    pub fn namespace(&self) -> NamespaceId {
+        NamespaceId::new(self.0.first().map_or(0, |first| (*first).into()))
     }
 
     /// Returns the bucket ID, which is the same in all namespaces.
@@ -200,7 +200,7 @@ impl std::fmt::Debug for RecordKey {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let bucket = self.bucket().as_u64();
         let key = self.key();
-        if self.namespace() != 0 {
+        if self.namespace() != NamespaceId::ZERO {
             write!(f, "namespace {}, ", self.namespace())?;
         }
         write!(f, "bucket {bucket}, key {}", key.escape_ascii())?;

@@ -2,7 +2,7 @@
 
 use bytes::BytesMut;
 use erasure::{FRAME_HEADER_LEN, FrameFormat, FrameId, Layout, ShardKey};
-use types::{DataId, DeploymentId, Geometry};
+use types::{DataId, DeploymentId, DriveNumber, Geometry};
 
 use crate::api::{DriveFuture, Error, ShardRead, ShardReader, ShardStager, StagedShard};
 
@@ -15,7 +15,7 @@ const INVALID_FRAME: Error = Error::Corrupt("the shard file to copy has a corrup
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ShardCopy {
     /// The number of the drive that has the file.
-    pub drive: u16,
+    pub drive: DriveNumber,
     /// The file's data ID.
     pub data: DataId,
     /// Its part number, which is 0 for a single-part object.

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use quorum::DriveMask;
 use serde::{Deserialize, Serialize};
-use types::Epoch;
+use types::{DriveNumber, Epoch, NamespaceId, NodeId, Slot};
 
 use crate::table::{
     Arrival, ArrivalPhase, DriveEntry, DriveRole, Layout, Move, PositionState, Progress, Row,
@@ -21,7 +21,7 @@ pub enum LayoutChange {
     /// Appends spare or witness drives.
     AddDrives {
         /// The number that the first one must receive.
-        first: u16,
+        first: DriveNumber,
         /// The new entries.
         drives: Vec<DriveEntry>,
     },
@@ -36,16 +36,16 @@ pub enum LayoutChange {
     Relocated {
         /// The slots that have no keys left, each with the epoch of the lease under which that was
         /// verified. Outdated epochs are ignored.
-        finished: Vec<(u16, u64)>,
+        finished: Vec<(Slot, Epoch)>,
         /// What has moved since the last report.
         moved: RelocationStats,
     },
     /// Drops the previous rows, which have this namespace, once all slots have finished.
-    Retire(u16),
+    Retire(NamespaceId),
     /// Removes drives for good.
     Remove {
         /// Their numbers.
-        drives: BTreeSet<u16>,
+        drives: BTreeSet<DriveNumber>,
         /// Whether the operator has confirmed that they never return. Otherwise they must be unused.
         are_destroyed: bool,
     },
@@ -54,16 +54,16 @@ pub enum LayoutChange {
     /// Reports that a node enforces a revision, and that it is the newest on the node's drives.
     Stored {
         /// The node.
-        node: u64,
+        node: NodeId,
         /// The revision.
-        revision: u64,
+        revision: Epoch,
     },
     /// Reports that a drive has deleted its data of some slots.
     Cleaned {
         /// The drive.
-        drive: u16,
+        drive: DriveNumber,
         /// Each slot with the epoch of its release.
-        slots: Vec<(u16, u64)>,
+        slots: Vec<(Slot, Epoch)>,
     },
     /// Replaces a restored layout by a newer copy from a node's drives.
     Adopt(Box<Layout>),
@@ -73,11 +73,11 @@ pub enum LayoutChange {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Schedule {
     /// The [`Layout::plan_revision`] for which it was computed.
-    pub based_on: u64,
+    pub based_on: Epoch,
     /// The entries that change.
-    pub drives: BTreeMap<u16, DriveEntry>,
+    pub drives: BTreeMap<DriveNumber, DriveEntry>,
     /// The moves of each slot, in order.
-    pub moves: BTreeMap<u16, Vec<Move>>,
+    pub moves: BTreeMap<Slot, Vec<Move>>,
     /// The size of the plan.
     pub progress: Progress,
 }
@@ -86,11 +86,11 @@ pub struct Schedule {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RowRef {
     /// The slot.
-    pub slot: u16,
+    pub slot: Slot,
     /// The index in its row.
     pub position: u8,
     /// The row's [effective fence](Row::effective_fence). The step is skipped if that has changed.
-    pub fence: u64,
+    pub fence: Epoch,
 }
 
 /// A step of a move. The source's node proposes it, unless stated otherwise.
@@ -109,7 +109,7 @@ pub enum Step {
     /// Gives the position of a lost drive to the target. Proposed by the target's node.
     Replace,
     /// Lets this source, which has returned, add its records to the rebuilding target.
-    StartMerge(u16),
+    StartMerge(DriveNumber),
     /// Reports that it has done so.
     FinishMerge,
     /// Continues the rebuild without the source. Proposed by either node.
@@ -162,7 +162,7 @@ pub enum LayoutError {
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Admission {
     /// The epoch of its last admission. It may have lost any earlier data.
-    pub epoch: u64,
+    pub epoch: Epoch,
     /// Whether its rebuild is complete.
     pub in_quorum: bool,
 }
@@ -175,19 +175,19 @@ pub struct Context<'a> {
     /// The admission of each drive.
     pub admissions: &'a [Admission],
     /// The epoch of each slot's lease.
-    pub grants: &'a [u64],
+    pub grants: &'a [Epoch],
 }
 
 impl Context<'_> {
-    pub(crate) fn admission(&self, drive: u16) -> Admission {
+    pub(crate) fn admission(&self, drive: DriveNumber) -> Admission {
         self.admissions
-            .get(usize::from(drive))
+            .get(drive.index())
             .copied()
             .unwrap_or_default()
     }
 
     /// Returns whether a drive votes, and has lost no data since an epoch.
-    fn is_intact_since(&self, drive: u16, since: u64) -> bool {
+    fn is_intact_since(&self, drive: DriveNumber, since: Epoch) -> bool {
         let admission = self.admission(drive);
         admission.in_quorum && admission.epoch < since
     }
@@ -209,7 +209,7 @@ impl Layout {
         let must_hold = cfg!(debug_assertions)
             && self.check_invariants(context.epoch).is_ok()
             && !matches!(change, LayoutChange::Adopt(newer)
-                if newer.check_invariants(Epoch::from_u64(u64::MAX)).is_err());
+                if newer.check_invariants(Epoch::MAX).is_err());
         let result = self.apply_unchecked(change, context);
         if must_hold {
             debug_assert_eq!(self.check_invariants(context.epoch), Ok(()), "{change:?}");
@@ -222,7 +222,7 @@ impl Layout {
         change: &LayoutChange,
         context: &Context<'_>,
     ) -> Result<(), LayoutError> {
-        let (epoch, generation) = (context.epoch.as_u64(), context.epoch.generation());
+        let (epoch, generation) = (context.epoch, context.epoch.generation());
         let was_confirmed = self.is_confirmed(generation);
         match change {
             LayoutChange::Stored { node, revision } => {
@@ -260,7 +260,7 @@ impl Layout {
             }
             LayoutChange::Cleaned { drive, slots } => {
                 for (slot, since) in slots {
-                    if let Some(row) = self.rows.get_mut(usize::from(*slot))
+                    if let Some(row) = self.rows.get_mut(slot.stored_index())
                         && row.released.get(drive) == Some(since)
                     {
                         row.released.remove(drive);
@@ -288,19 +288,18 @@ impl Layout {
         if newer.rows.len() != self.rows.len() || newer.drives.len() < self.drives.len() {
             return Err(LayoutError::Malformed);
         }
-        let known = (0..).take(self.drives.len());
+        let known = DriveNumber::all().take(self.drives.len());
         let removed = known.filter(|drive| self.is_removed(*drive)).collect();
         self.clone_from(newer);
         self.after_restore();
-        self.mark_removed(&removed, epoch.as_u64());
+        self.mark_removed(&removed, epoch);
         // The leases of the new generation outrank the fences that excluded the restored rows.
-        self.all_rows_mut()
-            .for_each(|row| row.vacate(epoch.as_u64()));
+        self.all_rows_mut().for_each(|row| row.vacate(epoch));
         Ok(())
     }
 
     /// Discards what targets have received in an earlier generation.
-    fn restart_copies(&mut self, epoch: u64) {
+    fn restart_copies(&mut self, epoch: Epoch) {
         for row in &mut self.rows {
             row.abort_transfer(epoch);
         }
@@ -308,13 +307,13 @@ impl Layout {
 
     fn add_drives(
         &mut self,
-        first: u16,
+        first: DriveNumber,
         drives: &[DriveEntry],
-        epoch: u64,
+        epoch: Epoch,
     ) -> Result<(), LayoutError> {
         let is_empty =
             |entry: &DriveEntry| matches!(entry.role, DriveRole::Spare | DriveRole::Witness);
-        if usize::from(first) != self.drives.len() {
+        if first.index() != self.drives.len() {
             return Err(LayoutError::Conflict);
         }
         if self.drives.len() + drives.len() > DRIVES_MAX || !drives.iter().all(is_empty) {
@@ -328,15 +327,15 @@ impl Layout {
     /// Returns the drives with the changes of a plan that was computed for `based_on`.
     pub(crate) fn edited_drives(
         &self,
-        based_on: u64,
-        changed: &BTreeMap<u16, DriveEntry>,
+        based_on: Epoch,
+        changed: &BTreeMap<DriveNumber, DriveEntry>,
     ) -> Result<Vec<DriveEntry>, LayoutError> {
         if based_on != self.plan_revision {
             return Err(LayoutError::Conflict);
         }
         let mut drives = self.drives.clone();
         for (drive, next) in changed {
-            let entry = drives.get_mut(usize::from(*drive));
+            let entry = drives.get_mut(drive.index());
             let is_valid = |entry: &&mut DriveEntry| {
                 entry.node == next.node && ![entry.role, next.role].contains(&DriveRole::Removed)
             };
@@ -348,17 +347,17 @@ impl Layout {
         Ok(drives)
     }
 
-    fn schedule(&mut self, schedule: &Schedule, epoch: u64) -> Result<(), LayoutError> {
+    fn schedule(&mut self, schedule: &Schedule, epoch: Epoch) -> Result<(), LayoutError> {
         let drives = self.edited_drives(schedule.based_on, &schedule.drives)?;
         let is_valid = |planned: &Move| {
-            let target = drives.get(usize::from(planned.target));
+            let target = drives.get(planned.target.index());
             planned.position < self.width && target.is_some_and(DriveEntry::accepts_positions)
         };
         if !schedule.moves.values().flatten().all(is_valid) {
             return Err(LayoutError::Malformed);
         }
         self.drives = drives;
-        for (slot, row) in (0..).zip(&mut self.rows) {
+        for (slot, row) in Slot::all().zip(&mut self.rows) {
             row.set_moves(schedule.moves.get(&slot).map_or(&[], Vec::as_slice), epoch);
         }
         self.progress = schedule.progress;
@@ -366,7 +365,7 @@ impl Layout {
         Ok(())
     }
 
-    fn cancel(&mut self, epoch: u64) {
+    fn cancel(&mut self, epoch: Epoch) {
         self.rows
             .iter_mut()
             .for_each(|row| row.set_moves(&[], epoch));
@@ -382,11 +381,11 @@ impl Layout {
 
     fn remove(
         &mut self,
-        drives: &BTreeSet<u16>,
+        drives: &BTreeSet<DriveNumber>,
         are_destroyed: bool,
         context: &Context<'_>,
     ) -> Result<(), LayoutError> {
-        let epoch = context.epoch.as_u64();
+        let epoch = context.epoch;
         if drives.iter().any(|drive| self.drive(*drive).is_none()) {
             return Err(LayoutError::Malformed);
         }
@@ -403,7 +402,7 @@ impl Layout {
         Ok(())
     }
 
-    fn mark_removed(&mut self, drives: &BTreeSet<u16>, epoch: u64) {
+    fn mark_removed(&mut self, drives: &BTreeSet<DriveNumber>, epoch: Epoch) {
         for row in self.all_rows_mut() {
             if row
                 .moves
@@ -414,7 +413,7 @@ impl Layout {
             }
             row.released.retain(|drive, _| !drives.contains(drive));
         }
-        for (_, entry) in (0..)
+        for (_, entry) in DriveNumber::all()
             .zip(&mut self.drives)
             .filter(|(drive, _)| drives.contains(drive))
         {
@@ -426,10 +425,10 @@ impl Layout {
 
     /// Returns `None`, and changes nothing, if the step is not valid.
     fn take_step(&mut self, step: Step, at: RowRef, context: &Context<'_>) -> Option<()> {
-        let epoch = context.epoch.as_u64();
-        let entry = |drive: u16| self.drives.get(usize::from(drive));
-        let is_lost = |drive: u16| entry(drive).is_none_or(|entry| entry.is_lost);
-        let row = self.rows.get_mut(usize::from(at.slot))?;
+        let epoch = context.epoch;
+        let entry = |drive: DriveNumber| self.drives.get(drive.index());
+        let is_lost = |drive: DriveNumber| entry(drive).is_none_or(|entry| entry.is_lost);
+        let row = self.rows.get_mut(at.slot.stored_index())?;
         require(row.effective_fence(context.admissions) == at.fence)?;
         let next = row.next_move().filter(|next| next.position == at.position);
         let voters = row.voters(|drive| context.admission(drive).in_quorum && !is_lost(drive));
@@ -503,7 +502,7 @@ impl Layout {
     /// Puts the new drives into service that only waited for nodes to store the layout. Returns
     /// whether any row changed.
     fn admit_arrivals(&mut self, context: &Context<'_>) -> bool {
-        let epoch = context.epoch.as_u64();
+        let epoch = context.epoch;
         let Self {
             rows,
             drives,
@@ -513,10 +512,11 @@ impl Layout {
         let mut has_changed = false;
         for row in rows {
             for (position, arrival) in row.arrivals.clone() {
-                let entry = |drive: u16| drives.get(usize::from(drive));
-                let is_removed =
-                    |drive: u16| entry(drive).is_some_and(|entry| entry.role == DriveRole::Removed);
-                let has_stored = |drive: u16| {
+                let entry = |drive: DriveNumber| drives.get(drive.index());
+                let is_removed = |drive: DriveNumber| {
+                    entry(drive).is_some_and(|entry| entry.role == DriveRole::Removed)
+                };
+                let has_stored = |drive: DriveNumber| {
                     let report = entry(drive).and_then(|entry| stored.get(&entry.node));
                     report.is_some_and(|(_, revision)| *revision >= arrival.since)
                 };
@@ -556,13 +556,13 @@ impl Layout {
 
 impl Row {
     /// Makes drives reject all requests from nodes that know only an earlier row.
-    pub(crate) fn vacate(&mut self, epoch: u64) {
+    pub(crate) fn vacate(&mut self, epoch: Epoch) {
         self.membership = epoch;
         self.fence = epoch;
     }
 
     /// Replaces the planned moves by those of `planned` that still fit the row.
-    pub(crate) fn set_moves(&mut self, planned: &[Move], epoch: u64) {
+    pub(crate) fn set_moves(&mut self, planned: &[Move], epoch: Epoch) {
         let mut drives = self.drives.clone();
         let mut moves = Vec::new();
         for next in planned
@@ -582,7 +582,7 @@ impl Row {
         self.moves = moves;
     }
 
-    fn abort_transfer(&mut self, epoch: u64) {
+    fn abort_transfer(&mut self, epoch: Epoch) {
         if let Some(next) = self.transfer.take().and(self.moves.first()) {
             self.released.insert(next.target, epoch);
             self.fence = epoch;
@@ -590,7 +590,7 @@ impl Row {
     }
 
     /// Carries out the first move.
-    fn hand_over(&mut self, next: Move, phase: ArrivalPhase, epoch: u64) {
+    fn hand_over(&mut self, next: Move, phase: ArrivalPhase, epoch: Epoch) {
         let earlier = self.arrivals.remove(&next.position).into_iter();
         let sources = earlier
             .flat_map(|arrival| arrival.sources.into_keys())
@@ -615,7 +615,7 @@ impl Row {
     }
 
     /// Undoes [`Self::hand_over`] to a drive that has never served the position.
-    fn revert(&mut self, position: u8, epoch: u64) -> Option<()> {
+    fn revert(&mut self, position: u8, epoch: Epoch) -> Option<()> {
         let source = *self.arrivals.get(&position)?.sources.keys().next()?;
         let target = std::mem::replace(self.drives.get_mut(usize::from(position))?, source);
         self.arrivals.remove(&position);
@@ -631,11 +631,11 @@ impl Row {
     }
 
     /// Lets the new drive of a position vote, and releases the earlier ones.
-    fn finish_arrival(&mut self, position: u8, drives: &[DriveEntry], epoch: u64) {
+    fn finish_arrival(&mut self, position: u8, drives: &[DriveEntry], epoch: Epoch) {
         let arrival = self.arrivals.remove(&position).into_iter();
         for source in arrival.flat_map(|arrival| arrival.sources.into_keys()) {
             if drives
-                .get(usize::from(source))
+                .get(source.index())
                 .is_some_and(|entry| entry.role != DriveRole::Removed)
             {
                 self.released.insert(source, epoch);
@@ -645,7 +645,7 @@ impl Row {
 
     /// Returns whether no read quorum can use an earlier drive of `position`, given the drives that
     /// reject outdated requests.
-    fn is_sealed(&self, position: u8, rejects: impl Fn(u16) -> bool) -> bool {
+    fn is_sealed(&self, position: u8, rejects: impl Fn(DriveNumber) -> bool) -> bool {
         let is_sealed = |at: &u8| match self.arrivals.get(at) {
             Some(arrival) => {
                 arrival.sources.keys().all(|drive| rejects(*drive))

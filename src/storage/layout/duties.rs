@@ -1,6 +1,6 @@
 //! Decides which steps of the planned moves a node takes next.
 
-use types::Slot;
+use types::{DriveNumber, Epoch, NodeId, Slot};
 
 use crate::change::{Admission, RowRef, Step};
 use crate::table::{Arrival, ArrivalPhase, Layout, Row};
@@ -24,7 +24,7 @@ pub struct NodeView<'a> {
     /// The layout.
     pub layout: &'a Layout,
     /// The node's number.
-    pub node: u64,
+    pub node: NodeId,
     /// The admission of each drive.
     pub admissions: Vec<Admission>,
     /// The health of each drive.
@@ -32,15 +32,15 @@ pub struct NodeView<'a> {
 }
 
 impl NodeView<'_> {
-    fn health(&self, drive: u16) -> DriveHealth {
+    fn health(&self, drive: DriveNumber) -> DriveHealth {
         let observed = self
             .health
-            .get(usize::from(drive))
+            .get(drive.index())
             .copied()
             .unwrap_or(DriveHealth::Offline);
         let in_quorum = self
             .admissions
-            .get(usize::from(drive))
+            .get(drive.index())
             .is_some_and(|admission| admission.in_quorum);
         if in_quorum {
             observed
@@ -49,11 +49,11 @@ impl NodeView<'_> {
         }
     }
 
-    fn votes(&self, drive: u16) -> bool {
+    fn votes(&self, drive: DriveNumber) -> bool {
         self.health(drive) >= DriveHealth::Readable && !self.layout.is_lost(drive)
     }
 
-    fn is_local(&self, drive: u16) -> bool {
+    fn is_local(&self, drive: DriveNumber) -> bool {
         self.layout
             .drive(drive)
             .is_some_and(|entry| entry.node == self.node)
@@ -61,14 +61,14 @@ impl NodeView<'_> {
 
     fn refer(&self, slot: Slot, row: &Row, position: u8) -> RowRef {
         RowRef {
-            slot: slot.number(),
+            slot,
             position,
             fence: row.effective_fence(&self.admissions),
         }
     }
 
     /// Returns each arrival with its new drive.
-    fn arrivals(&self) -> impl Iterator<Item = (RowRef, u16, &Arrival)> {
+    fn arrivals(&self) -> impl Iterator<Item = (RowRef, DriveNumber, &Arrival)> {
         self.layout.slots().flat_map(move |(slot, row)| {
             row.arrivals.iter().filter_map(move |(position, arrival)| {
                 Some((
@@ -81,7 +81,7 @@ impl NodeView<'_> {
     }
 
     /// Returns the positions that a drive can copy and vacate now, each with its target.
-    pub fn copies(&self, source: u16) -> impl Iterator<Item = (RowRef, u16)> {
+    pub fn copies(&self, source: DriveNumber) -> impl Iterator<Item = (RowRef, DriveNumber)> {
         let own = self
             .layout
             .slots()
@@ -96,7 +96,7 @@ impl NodeView<'_> {
 
     /// Returns the rebuilding positions to which a returned drive can add its shards, each with
     /// its target.
-    pub fn merges(&self, source: u16) -> impl Iterator<Item = (RowRef, u16)> {
+    pub fn merges(&self, source: DriveNumber) -> impl Iterator<Item = (RowRef, DriveNumber)> {
         let due = self.arrivals().filter(move |(_, target, arrival)| {
             arrival.phase == ArrivalPhase::Rebuilding
                 && arrival.sources.get(&source) == Some(&false)
@@ -119,7 +119,7 @@ impl NodeView<'_> {
     }
 
     /// Returns the steps that undo what an interrupted transfer from a drive has left.
-    pub fn cleanup_steps(&self, source: u16) -> [(Step, Vec<RowRef>); 2] {
+    pub fn cleanup_steps(&self, source: DriveNumber) -> [(Step, Vec<RowRef>); 2] {
         let vacant = self.layout.slots().filter_map(|(slot, row)| {
             let next = row.vacated().filter(|next| next.source == source)?;
             Some(self.refer(slot, row, next.position))
@@ -142,7 +142,7 @@ impl NodeView<'_> {
         &self,
         rebuild_quorum: usize,
         rebuilt: &[(RowRef, bool)],
-        overdue: u64,
+        overdue: Epoch,
     ) -> [(Step, Vec<RowRef>); 4] {
         let replacements = self.layout.slots().filter_map(|(slot, row)| {
             row.moves
@@ -153,7 +153,7 @@ impl NodeView<'_> {
                 && row.voters(|drive| self.votes(drive)).len() >= rebuild_quorum;
             is_ready.then(|| self.refer(slot, row, next.position))
         });
-        let select = |is_due: &dyn Fn(RowRef, u16, &Arrival) -> bool| {
+        let select = |is_due: &dyn Fn(RowRef, DriveNumber, &Arrival) -> bool| {
             self.arrivals()
                 .filter(|(at, target, arrival)| is_due(*at, *target, arrival))
                 .map(|(at, ..)| at)
@@ -186,13 +186,13 @@ impl NodeView<'_> {
     }
 
     /// Returns the slots that a drive must delete, each with the epoch of its release.
-    pub fn releases(&self, drive: u16) -> impl Iterator<Item = (u16, u64)> {
+    pub fn releases(&self, drive: DriveNumber) -> impl Iterator<Item = (Slot, Epoch)> {
         let rows = self.layout.slots().filter(move |(_, row)| {
             !row.released.is_empty() && self.health(drive) > DriveHealth::Offline
         });
         rows.filter_map(move |(slot, row)| {
             Some((
-                slot.number(),
+                slot,
                 *row.released
                     .get(&drive)
                     .filter(|_| !row.depends_on(drive))?,

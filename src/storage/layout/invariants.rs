@@ -1,6 +1,6 @@
 //! Checks the invariants that the crate's documentation lists.
 
-use types::{Epoch, Slot};
+use types::{Epoch, NamespaceId, Slot};
 
 use crate::table::{Arrival, ArrivalPhase, DriveEntry, DriveRole, Layout, Row};
 use crate::width::Previous;
@@ -11,7 +11,7 @@ pub struct Violation {
     /// Its number in the [list](crate#invariants).
     pub invariant: u8,
     /// The namespace and slot of the row, if it concerns one.
-    pub row: Option<(u16, u16)>,
+    pub row: Option<(NamespaceId, Slot)>,
 }
 
 /// Fails with the number of an invariant.
@@ -33,12 +33,12 @@ impl Layout {
             |entry: &DriveEntry| entry.role != DriveRole::Removed || entry.is_lost;
         require(1, self.drives.iter().all(is_lost_if_removed))?;
         require(2, self.namespace <= self.last_namespace)?;
-        require(2, self.last_namespace < Slot::NAMESPACES)?;
+        require(2, self.last_namespace.is_valid())?;
         if self.rows.is_empty() && self.previous.is_none() {
             return Ok(());
         }
         let mut checker = RowChecker {
-            epoch: epoch.as_u64(),
+            epoch,
             has_part: vec![false; self.drives.len()],
         };
         checker.check_rows(self.namespace, &self.rows, self.width, self.partitions)?;
@@ -63,7 +63,12 @@ impl Layout {
         let is_frozen = |row: &Row| row.moves.is_empty() && row.arrivals.is_empty();
         require(9, previous.rows.iter().all(is_frozen))?;
         let (remaining, given_up) = (&previous.remaining, &previous.given_up);
-        require(10, remaining.last().is_none_or(|slot| *slot < Slot::COUNT))?;
+        require(
+            10,
+            remaining
+                .last()
+                .is_none_or(|slot| slot.to_stored() < Slot::COUNT),
+        )?;
         require(
             10,
             given_up.iter().all(|drive| self.drive(*drive).is_some()),
@@ -76,7 +81,7 @@ impl Layout {
 }
 
 struct RowChecker {
-    epoch: u64,
+    epoch: Epoch,
     /// For each known drive, whether it has a part in the row that is being checked.
     has_part: Vec<bool>,
 }
@@ -84,14 +89,14 @@ struct RowChecker {
 impl RowChecker {
     fn check_rows(
         &mut self,
-        namespace: u16,
+        namespace: NamespaceId,
         rows: &[Row],
         width: u8,
         partitions: u16,
     ) -> Result<(), Violation> {
         require(3, rows.len() == usize::from(Slot::COUNT))?;
         require(3, (1..=Slot::COUNT).contains(&partitions))?;
-        (0..).zip(rows).try_for_each(|(slot, row)| {
+        Slot::all().zip(rows).try_for_each(|(slot, row)| {
             self.check_row(row, width).map_err(|violation| Violation {
                 row: Some((namespace, slot)),
                 ..violation
@@ -104,7 +109,7 @@ impl RowChecker {
         self.has_part.fill(false);
         let sources = (row.arrivals.values()).flat_map(|arrival| arrival.sources.keys());
         for drive in row.drives.iter().chain(sources).chain(row.released.keys()) {
-            let has_part = self.has_part.get_mut(usize::from(*drive));
+            let has_part = self.has_part.get_mut(drive.index());
             require(
                 4,
                 has_part.is_some_and(|has_part| !std::mem::replace(has_part, true)),
@@ -115,7 +120,7 @@ impl RowChecker {
         if row.transfer.is_some() {
             let is_valid = row.moves.first().is_some_and(|next| {
                 !row.arrivals.contains_key(&next.position)
-                    && self.has_part.get(usize::from(next.target)) == Some(&false)
+                    && self.has_part.get(next.target.index()) == Some(&false)
             });
             require(7, is_valid)?;
         }
@@ -129,7 +134,7 @@ impl RowChecker {
     fn are_moves_possible(&self, row: &Row) -> bool {
         let mut drives = row.drives.clone();
         row.moves.iter().all(|next| {
-            usize::from(next.target) < self.has_part.len()
+            next.target.index() < self.has_part.len()
                 && !drives.contains(&next.target)
                 && (drives.get_mut(usize::from(next.position)))
                     .is_some_and(|drive| std::mem::replace(drive, next.target) == next.source)

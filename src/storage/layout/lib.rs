@@ -5,7 +5,7 @@
 //! slot's erasure set. [`Layout::apply`] is its deterministic state machine, and enforces commit
 //! rule 12. [`Layout::preview`] and [`Layout::plan_repair`] decide which positions move.
 //!
-//! Epochs are in their packed form, and drives are named by their index in [`Layout::drives`].
+//! Drives are named by their index in [`Layout::drives`].
 //!
 //! # Invariants
 //!
@@ -15,7 +15,7 @@
 //!
 //! 1. A removed drive is lost.
 //! 2. The namespaces of the rows and the previous rows differ, and neither exceeds
-//!    `last_namespace`, which is less than `Slot::NAMESPACES`.
+//!    `last_namespace`, which is less than `NamespaceId::COUNT`.
 //! 3. Each namespace has one row per slot, each row `width` positions, and there are between one
 //!    and `Slot::COUNT` partitions.
 //! 4. A row names only known drives, and gives each at most one part: it holds one position, is a

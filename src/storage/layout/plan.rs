@@ -7,7 +7,7 @@ use placement::{
     Capacity, DomainLevel, DomainLimits, DriveSpec, Plan, PlanError, PlanRequest, Tolerance,
     plan_layout,
 };
-use types::Geometry;
+use types::{DriveNumber, Geometry, NodeId, Slot};
 
 use crate::change::{LayoutChange, LayoutError, Schedule};
 use crate::table::{DriveEntry, DriveRole, Labels, Layout, Move, Progress, Row};
@@ -53,11 +53,11 @@ pub struct DriveFacts {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Edits {
     /// The drives to empty. Those that are offline are rebuilt elsewhere.
-    pub drain: BTreeSet<u16>,
+    pub drain: BTreeSet<DriveNumber>,
     /// The draining or drained drives to use again.
-    pub undrain: BTreeSet<u16>,
+    pub undrain: BTreeSet<DriveNumber>,
     /// New labels, by node.
-    pub labels: BTreeMap<u64, Labels>,
+    pub labels: BTreeMap<NodeId, Labels>,
     /// An erasure code of another width, in which all data is rewritten. One of the present width is
     /// ignored.
     pub geometry: Option<Geometry>,
@@ -127,10 +127,10 @@ pub enum PreviewError {
     Geometry,
     /// This drive would stay in use, but is offline.
     #[error("a drive is offline; bring it back, replace it, or drain it too")]
-    Offline(u16),
+    Offline(DriveNumber),
     /// This node lacks a label that others have.
     #[error("only some nodes have a rack or zone; label all of them or none")]
-    Unlabeled(u64),
+    Unlabeled(NodeId),
     /// The offline drives to drain have more shards of some slot than its parity covers.
     #[error("too many drives are offline to rebuild their data; bring some of them back")]
     Unrecoverable,
@@ -139,7 +139,7 @@ pub enum PreviewError {
         "the change of width cannot finish without this drive, so it cannot be drained now; bring \
          it back, or replace it with an empty drive"
     )]
-    NeededByPreviousRows(u16),
+    NeededByPreviousRows(DriveNumber),
     /// A drive cannot hold the old and the new shards of the largest key at once.
     #[error(
         "too little free space to rewrite the data, which needs up to {} MiB on this drive and room \
@@ -148,7 +148,7 @@ pub enum PreviewError {
     )]
     NoWorkingSpace {
         /// The drive.
-        drive: u16,
+        drive: DriveNumber,
         /// The most that one key can take on it.
         bytes: u64,
     },
@@ -189,18 +189,15 @@ pub enum RepairBlocker {
 }
 
 impl Facts {
-    pub(crate) fn drive(&self, drive: u16) -> DriveFacts {
+    pub(crate) fn drive(&self, drive: DriveNumber) -> DriveFacts {
         let unknown = DriveFacts {
             offline_for: Some(Duration::ZERO),
             ..DriveFacts::default()
         };
-        self.drives
-            .get(usize::from(drive))
-            .copied()
-            .unwrap_or(unknown)
+        self.drives.get(drive.index()).copied().unwrap_or(unknown)
     }
 
-    fn is_online(&self, drive: u16) -> bool {
+    fn is_online(&self, drive: DriveNumber) -> bool {
         self.drive(drive).offline_for.is_none()
     }
 }
@@ -228,15 +225,13 @@ impl Fill {
 ///
 /// A drive may become as full as the fullest one was, so that a full deployment can still grow.
 fn check_headroom(
-    before: &BTreeMap<u16, Fill>,
-    after: &BTreeMap<u16, Fill>,
+    before: &BTreeMap<DriveNumber, Fill>,
+    after: &BTreeMap<DriveNumber, Fill>,
 ) -> Result<(), PlanError> {
     let overfilled = after.iter().find(|(_, fill)| {
         !fill.has_headroom() && before.values().all(|old| fill.is_fuller_than(*old))
     });
-    overfilled.map_or(Ok(()), |(drive, _)| {
-        Err(PlanError::NoSpace((*drive).into()))
-    })
+    overfilled.map_or(Ok(()), |(drive, _)| Err(PlanError::NoSpace(drive.index())))
 }
 
 impl Layout {
@@ -247,7 +242,7 @@ impl Layout {
     /// See [`PreviewError`].
     pub fn preview(&self, edits: &Edits, facts: &Facts) -> Result<Preview, PreviewError> {
         let mut next = self.clone();
-        for (drive, entry) in (0..)
+        for (drive, entry) in DriveNumber::all()
             .zip(&mut next.drives)
             .filter(|(_, entry)| entry.role != DriveRole::Removed)
         {
@@ -308,7 +303,7 @@ impl Layout {
     ) -> Result<Preview, PreviewError> {
         let plan = next.plan(facts, specs, limits, true)?;
         let schedule = self.to_schedule(&next, &plan, facts, true);
-        for (slot, row) in (0..).zip(&mut next.rows) {
+        for (slot, row) in Slot::all().zip(&mut next.rows) {
             for planned in schedule.moves.get(&slot).into_iter().flatten() {
                 if let Some(drive) = row.drives.get_mut(usize::from(planned.position)) {
                     *drive = planned.target;
@@ -355,7 +350,7 @@ impl Layout {
         for (row, planned) in next.rows.iter_mut().zip(&plan.rows) {
             row.drives = planned
                 .iter()
-                .filter_map(|drive| u16::try_from((*drive)?).ok())
+                .filter_map(|drive| DriveNumber::from_index((*drive)?))
                 .collect();
             // Slots on the same drives then share one row.
             row.drives.sort_unstable();
@@ -417,8 +412,8 @@ impl Layout {
     /// Returns the stored shard bytes and the capacity of each drive, by drive number.
     ///
     /// Drives of unknown capacity are omitted.
-    fn fills(&self, facts: &Facts) -> BTreeMap<u16, Fill> {
-        let known = (0..)
+    fn fills(&self, facts: &Facts) -> BTreeMap<DriveNumber, Fill> {
+        let known = DriveNumber::all()
             .zip(&facts.drives)
             .filter(|(_, drive)| drive.capacity > 0);
         let mut fills = BTreeMap::from_iter(known.map(|(number, drive)| {
@@ -481,7 +476,7 @@ impl Layout {
                 };
                 let moves = self.slots().map(|(slot, row)| {
                     (
-                        slot.number(),
+                        slot,
                         Vec::from_iter(row.moves.iter().take_while(is_kept).copied()),
                     )
                 });
@@ -506,7 +501,7 @@ impl Layout {
     ) -> Result<Schedule, RepairBlocker> {
         let mut next = self.clone();
         let mut balances = self.progress.balances && self.pending_moves() > 0;
-        for (drive, entry) in (0..)
+        for (drive, entry) in DriveNumber::all()
             .zip(&mut next.drives)
             .filter(|(_, entry)| entry.role != DriveRole::Removed)
         {
@@ -532,7 +527,7 @@ impl Layout {
             next.plan(facts, &specs, limits, balances)
         };
         let plan = plan_with(&next).or_else(|error| {
-            for (drive, entry) in (0..).zip(&mut next.drives) {
+            for (drive, entry) in DriveNumber::all().zip(&mut next.drives) {
                 if entry.role == DriveRole::Spare && facts.is_online(drive) {
                     entry.role = DriveRole::Active;
                 }
@@ -550,7 +545,7 @@ impl Layout {
         }
     }
 
-    fn should_be_lost(&self, drive: u16, facts: &Facts, policy: RepairPolicy) -> bool {
+    fn should_be_lost(&self, drive: DriveNumber, facts: &Facts, policy: RepairPolicy) -> bool {
         let DriveFacts {
             offline_for,
             is_node_offline,
@@ -573,10 +568,10 @@ impl Layout {
 
     /// Returns whether a position would be on an unusable drive after all planned moves.
     fn has_unplanned_departure(&self) -> bool {
-        let unusable = (0..)
-            .zip(&self.drives)
+        let unusable = self
+            .numbered_drives()
             .filter(|(_, entry)| !entry.accepts_positions());
-        let unusable = BTreeSet::<u16>::from_iter(unusable.map(|(drive, _)| drive));
+        let unusable = BTreeSet::<DriveNumber>::from_iter(unusable.map(|(drive, _)| drive));
         !unusable.is_empty()
             && self
                 .final_rows()
@@ -585,7 +580,7 @@ impl Layout {
     }
 
     /// Returns the drives of each row after its planned moves.
-    fn final_rows(&self) -> impl Iterator<Item = Vec<u16>> {
+    fn final_rows(&self) -> impl Iterator<Item = Vec<DriveNumber>> {
         self.rows.iter().map(|row| {
             let follow = |drive, planned: &Move| {
                 if planned.source == drive {
@@ -606,7 +601,7 @@ impl Layout {
         let drives = &self.specs(facts);
         let rows = self
             .final_rows()
-            .map(|row| row.into_iter().map(|drive| Some(drive.into())).collect());
+            .map(|row| row.into_iter().map(|drive| Some(drive.index())).collect());
         DomainLimits::preserving(facts.geometry, drives, &Vec::from_iter(rows))
     }
 
@@ -622,7 +617,7 @@ impl Layout {
         is_offline(&|other| other == labels) || is_offline(&|other| other.zone == labels.zone)
     }
 
-    fn find_unlabeled_node(&self) -> Option<u64> {
+    fn find_unlabeled_node(&self) -> Option<NodeId> {
         let active = || self.drives.iter().filter(|entry| entry.accepts_positions());
         let has_racks = active().any(|entry| !entry.labels.rack.is_empty());
         let has_zones = active().any(|entry| !entry.labels.zone.is_empty());
@@ -632,12 +627,12 @@ impl Layout {
         unlabeled.map(|entry| entry.node)
     }
 
-    pub(crate) fn is_lost(&self, drive: u16) -> bool {
+    pub(crate) fn is_lost(&self, drive: DriveNumber) -> bool {
         self.drive(drive).is_none_or(|entry| entry.is_lost)
     }
 
     /// Returns a drive that `next` gives up, although the previous rows need it.
-    fn find_needed_loss(&self, next: &Self, facts: &Facts) -> Option<u16> {
+    fn find_needed_loss(&self, next: &Self, facts: &Facts) -> Option<DriveNumber> {
         let needed = self.drives_needed_by_previous_rows(|drive| facts.is_online(drive));
         needed
             .into_iter()
@@ -670,8 +665,8 @@ impl Layout {
             )
         });
         let per_position = bytes.checked_div(positions).unwrap_or(1);
-        let entries = (0..)
-            .zip(&self.drives)
+        let entries = self
+            .numbered_drives()
             .zip(self.domains().into_iter().zip(counts));
         entries
             .map(|((drive, entry), (domains, count))| DriveSpec {
@@ -685,8 +680,8 @@ impl Layout {
             .collect()
     }
 
-    fn planner_rows(&self, is_present: impl Fn(u16) -> bool) -> Vec<placement::Row> {
-        let position = |drive: &u16| is_present(*drive).then_some(usize::from(*drive));
+    fn planner_rows(&self, is_present: impl Fn(DriveNumber) -> bool) -> Vec<placement::Row> {
+        let position = |drive: &DriveNumber| is_present(*drive).then_some(drive.index());
         self.rows
             .iter()
             .map(|row| row.drives.iter().map(position).collect())
@@ -711,8 +706,8 @@ impl Layout {
         })
     }
 
-    fn changed_drives(&self, next: &Self) -> BTreeMap<u16, DriveEntry> {
-        let entries = (0..).zip(next.drives.iter().cloned());
+    fn changed_drives(&self, next: &Self) -> BTreeMap<DriveNumber, DriveEntry> {
+        let entries = DriveNumber::all().zip(next.drives.iter().cloned());
         entries
             .filter(|(drive, entry)| self.drive(*drive) != Some(entry))
             .collect()
@@ -722,9 +717,9 @@ impl Layout {
         let convert = |planned: &placement::Move| {
             let position = u8::try_from(planned.position).ok()?;
             let source = self.rows.get(planned.slot)?.drive_at(position)?;
-            let target = u16::try_from(planned.target).ok()?;
+            let target = DriveNumber::from_index(planned.target)?;
             Some((
-                u16::try_from(planned.slot).ok()?,
+                Slot::from_stored(u16::try_from(planned.slot).ok()?),
                 Move {
                     position,
                     source,
@@ -732,7 +727,7 @@ impl Layout {
                 },
             ))
         };
-        let mut moves = BTreeMap::<u16, Vec<Move>>::new();
+        let mut moves = BTreeMap::<Slot, Vec<Move>>::new();
         for (slot, planned) in plan.moves.iter().filter_map(convert) {
             moves.entry(slot).or_default().push(planned);
         }

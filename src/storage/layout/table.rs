@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use placement::{ConfiguredParity, StorageClasses};
 use quorum::DriveMask;
 use serde::{Deserialize, Serialize};
-use types::{Epoch, Slot, SlotMask};
+use types::{DriveNumber, Epoch, NamespaceId, NodeId, Slot, SlotMask};
 
 use crate::change::Admission;
 use crate::width::Previous;
@@ -14,18 +14,18 @@ use crate::width::Previous;
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Layout {
     /// The epoch of the last change. A restore keeps it, so that newer copies can be recognized.
-    pub revision: u64,
+    pub revision: Epoch,
     /// The epoch of the last change to [`Self::drives`] or to the planned moves. Zero while the
     /// rows are those of [`Self::new`].
-    pub plan_revision: u64,
+    pub plan_revision: Epoch,
     /// The number of positions in each row.
     pub width: u8,
     /// The parity of the standard storage class, unless one is configured.
     pub parity: u8,
     /// The namespace in which drives store the records of these rows.
-    pub namespace: u16,
+    pub namespace: NamespaceId,
     /// The highest namespace that was ever used.
-    pub last_namespace: u16,
+    pub last_namespace: NamespaceId,
     /// The rows from which keys relocate during a change of width.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub previous: Option<Previous>,
@@ -38,7 +38,7 @@ pub struct Layout {
     pub rows: Vec<Row>,
     /// For each node, the last revision that it reported as stored on its drives, preceded by the
     /// generation of the cluster state at that time.
-    pub stored: BTreeMap<u64, (u16, u64)>,
+    pub stored: BTreeMap<NodeId, (u16, Epoch)>,
     /// The running or most recent plan.
     pub progress: Progress,
 }
@@ -60,7 +60,7 @@ pub struct Progress {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DriveEntry {
     /// The number of its node.
-    pub node: u64,
+    pub node: NodeId,
     /// The failure domains of its node.
     #[serde(default, skip_serializing_if = "is_default")]
     pub labels: Labels,
@@ -108,13 +108,13 @@ pub enum DriveRole {
 #[serde(default)]
 pub struct Row {
     /// The distinct drives, by position. [`Self::state`] gives the use of each.
-    pub drives: Vec<u16>,
+    pub drives: Vec<DriveNumber>,
     /// The lowest fence that drives accept. Every change of [`Self::drives`] raises it.
     #[serde(skip_serializing_if = "is_default")]
-    pub fence: u64,
+    pub fence: Epoch,
     /// The epoch at which a position was last vacated. Drives reject reads that predate it.
     #[serde(skip_serializing_if = "is_default")]
-    pub membership: u64,
+    pub membership: Epoch,
     /// The planned moves, which start in this order.
     #[serde(skip_serializing_if = "is_default")]
     pub moves: Vec<Move>,
@@ -126,23 +126,26 @@ pub struct Row {
     pub arrivals: BTreeMap<u8, Arrival>,
     /// Other drives that must delete their data of the slot, each with the epoch of its release.
     #[serde(skip_serializing_if = "is_default")]
-    pub released: BTreeMap<u16, u64>,
+    pub released: BTreeMap<DriveNumber, Epoch>,
 }
 
 /// A planned change of one position.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-#[serde(from = "(u8, u16, u16)", into = "(u8, u16, u16)")]
+#[serde(
+    from = "(u8, DriveNumber, DriveNumber)",
+    into = "(u8, DriveNumber, DriveNumber)"
+)]
 pub struct Move {
     /// The index in the row.
     pub position: u8,
     /// The drive that holds the position.
-    pub source: u16,
+    pub source: DriveNumber,
     /// The drive that receives it.
-    pub target: u16,
+    pub target: DriveNumber,
 }
 
-impl From<(u8, u16, u16)> for Move {
-    fn from((position, source, target): (u8, u16, u16)) -> Self {
+impl From<(u8, DriveNumber, DriveNumber)> for Move {
+    fn from((position, source, target): (u8, DriveNumber, DriveNumber)) -> Self {
         Self {
             position,
             source,
@@ -151,7 +154,7 @@ impl From<(u8, u16, u16)> for Move {
     }
 }
 
-impl From<Move> for (u8, u16, u16) {
+impl From<Move> for (u8, DriveNumber, DriveNumber) {
     fn from(planned: Move) -> Self {
         (planned.position, planned.source, planned.target)
     }
@@ -161,7 +164,7 @@ impl From<Move> for (u8, u16, u16) {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Transfer {
     /// The epoch at which it began.
-    pub since: u64,
+    pub since: Epoch,
     /// Whether the source has stopped serving the slot, to copy the last changes.
     pub is_vacant: bool,
 }
@@ -170,12 +173,12 @@ pub struct Transfer {
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Arrival {
     /// The epoch at which it began.
-    pub since: u64,
+    pub since: Epoch,
     /// What it waits for.
     pub phase: ArrivalPhase,
     /// The earlier drives of the position, which keep their data until the new one votes. The
     /// value is whether a rebuild has received that data.
-    pub sources: BTreeMap<u16, bool>,
+    pub sources: BTreeMap<DriveNumber, bool>,
 }
 
 /// The stage of an [`Arrival`].
@@ -188,7 +191,7 @@ pub enum ArrivalPhase {
     /// The drive accepts writes, and is rebuilt from the others.
     Rebuilding,
     /// Like `Rebuilding`, while this source, which has returned, adds its records.
-    Merging(u16),
+    Merging(DriveNumber),
 }
 
 /// How requests may use a position.
@@ -233,7 +236,7 @@ impl Row {
     }
 
     /// Returns the serving positions whose drives satisfy `votes`.
-    pub fn voters(&self, votes: impl Fn(u16) -> bool) -> DriveMask {
+    pub fn voters(&self, votes: impl Fn(DriveNumber) -> bool) -> DriveMask {
         let positions = self.drives.iter().enumerate();
         let voters = positions
             .filter(|(at, drive)| self.state(*at) == PositionState::Serving && votes(**drive));
@@ -241,12 +244,12 @@ impl Row {
     }
 
     /// Returns the drive of a position.
-    pub fn drive_at(&self, position: u8) -> Option<u16> {
+    pub fn drive_at(&self, position: u8) -> Option<DriveNumber> {
         self.drives.get(usize::from(position)).copied()
     }
 
     /// Returns whether the slot needs the data on a drive.
-    pub fn depends_on(&self, drive: u16) -> bool {
+    pub fn depends_on(&self, drive: DriveNumber) -> bool {
         self.drives.contains(&drive)
             || self
                 .arrivals
@@ -265,27 +268,27 @@ impl Row {
 
     /// Returns the lowest fence for requests, given the admission of each drive (commit
     /// rule 10, drive admission).
-    pub fn effective_fence(&self, admissions: &[Admission]) -> u64 {
+    pub fn effective_fence(&self, admissions: &[Admission]) -> Epoch {
         let own = self
             .drives
             .iter()
-            .filter_map(|drive| admissions.get(usize::from(*drive)));
+            .filter_map(|drive| admissions.get(drive.index()));
         own.map(|admission| admission.epoch)
-            .fold(self.fence, u64::max)
+            .fold(self.fence, Epoch::max)
     }
 }
 
 impl Layout {
     /// Returns the layout of a new deployment, given the node of each drive. Each row has the `width`
     /// drives after those of the previous row, so equal drives fill evenly.
-    pub fn new(width: u8, parity: u8, nodes: impl IntoIterator<Item = u64>) -> Self {
+    pub fn new(width: u8, parity: u8, nodes: impl IntoIterator<Item = NodeId>) -> Self {
         let entry = |node| DriveEntry {
             node,
             ..DriveEntry::default()
         };
         let drives = Vec::from_iter(nodes.into_iter().map(entry));
         let count = u16::try_from(drives.len()).unwrap_or(u16::MAX);
-        let mut numbers = (0..count).cycle();
+        let mut numbers = (0..count).map(DriveNumber::new).cycle();
         let row = |_| Row {
             drives: numbers.by_ref().take(width.into()).collect(),
             ..Row::default()
@@ -306,25 +309,29 @@ impl Layout {
     }
 
     /// Returns the entry of a drive.
-    pub fn drive(&self, drive: u16) -> Option<&DriveEntry> {
-        self.drives.get(usize::from(drive))
+    pub fn drive(&self, drive: DriveNumber) -> Option<&DriveEntry> {
+        self.drives.get(drive.index())
+    }
+
+    /// Returns all drives with their numbers.
+    pub fn numbered_drives(&self) -> impl Iterator<Item = (DriveNumber, &DriveEntry)> + Clone {
+        DriveNumber::all().zip(&self.drives)
     }
 
     /// Returns the drives that have not been removed, with their numbers.
-    pub fn present_drives(&self) -> impl Iterator<Item = (u16, &DriveEntry)> + Clone {
-        (0..)
-            .zip(&self.drives)
+    pub fn present_drives(&self) -> impl Iterator<Item = (DriveNumber, &DriveEntry)> + Clone {
+        self.numbered_drives()
             .filter(|(_, entry)| entry.role != DriveRole::Removed)
     }
 
     /// Returns the rows with their slots.
     pub fn slots(&self) -> impl Iterator<Item = (Slot, &Row)> + Clone {
-        (0..).map(Slot::new).zip(&self.rows)
+        Slot::all().zip(&self.rows)
     }
 
     /// Returns the `(set, index)` by which MinIO's clients name a drive.
-    pub fn address_of(&self, drive: u16) -> (u16, u8) {
-        let width = u16::from(self.width.max(1));
+    pub fn address_of(&self, drive: DriveNumber) -> (u16, u8) {
+        let (drive, width) = (drive.as_u16(), u16::from(self.width.max(1)));
         (drive / width, u8::try_from(drive % width).unwrap_or(0))
     }
 
@@ -332,7 +339,7 @@ impl Layout {
     pub fn position_counts(&self) -> Vec<usize> {
         let mut counts = vec![0; self.drives.len()];
         for drive in self.rows.iter().flat_map(|row| &row.drives) {
-            if let Some(count) = counts.get_mut(usize::from(*drive)) {
+            if let Some(count) = counts.get_mut(drive.index()) {
                 *count += 1;
             }
         }
@@ -354,7 +361,7 @@ impl Layout {
     }
 
     /// Returns the drives that hold a position in a row, or in a previous one.
-    pub fn holders(&self) -> BTreeSet<u16> {
+    pub fn holders(&self) -> BTreeSet<DriveNumber> {
         self.all_rows()
             .flat_map(|row| &row.drives)
             .copied()
@@ -363,20 +370,20 @@ impl Layout {
 
     /// Returns the highest [effective fence](Row::effective_fence) of a drive's rows, including the
     /// previous ones. A rebuild of the drive is valid only if it ran under this fence.
-    pub fn rebuild_fence(&self, drive: u16, admissions: &[Admission]) -> u64 {
+    pub fn rebuild_fence(&self, drive: DriveNumber, admissions: &[Admission]) -> Epoch {
         let own = self.all_rows().filter(|row| row.drives.contains(&drive));
         own.map(|row| row.effective_fence(admissions))
             .max()
-            .unwrap_or(0)
+            .unwrap_or_default()
     }
 
     /// Returns whether a row, or a previous one, needs the data on a drive.
-    pub fn needs_drive(&self, drive: u16) -> bool {
+    pub fn needs_drive(&self, drive: DriveNumber) -> bool {
         self.all_rows().any(|row| row.depends_on(drive))
     }
 
     /// Returns whether a drive is draining or removed, and no slot needs it any more.
-    pub fn is_drained(&self, drive: u16) -> bool {
+    pub fn is_drained(&self, drive: DriveNumber) -> bool {
         let role = self.drive(drive).map(|entry| entry.role);
         matches!(role, Some(DriveRole::Draining | DriveRole::Removed)) && !self.needs_drive(drive)
     }
@@ -387,15 +394,15 @@ impl Layout {
     /// repaired, so it also needs a majority, unless it has no keys or is abandoned as a whole.
     pub fn survives_removal(
         &self,
-        drives: &BTreeSet<u16>,
+        drives: &BTreeSet<DriveNumber>,
         admissions: &[Admission],
         needed: impl Fn(u8, u8) -> usize,
     ) -> bool {
-        let is_gone = |drive: &u16| drives.contains(drive) || self.is_removed(*drive);
-        let votes = |drive: u16| {
+        let is_gone = |drive: &DriveNumber| drives.contains(drive) || self.is_removed(*drive);
+        let votes = |drive: DriveNumber| {
             !is_gone(&drive)
                 && admissions
-                    .get(usize::from(drive))
+                    .get(drive.index())
                     .is_some_and(|admission| admission.in_quorum)
         };
         let survives = |row: &Row, needed: usize| {
@@ -407,7 +414,7 @@ impl Layout {
             let mut rows = previous
                 .remaining
                 .iter()
-                .filter_map(|slot| previous.rows.get(usize::from(*slot)));
+                .filter_map(|slot| previous.rows.get(slot.stored_index()));
             rows.all(|row| {
                 survives(row, needed) || previous.is_started && row.drives.iter().all(is_gone)
             })
@@ -427,7 +434,7 @@ impl Layout {
 
     /// Returns whether all moves and relocations have finished, and all released data is deleted.
     pub fn is_settled(&self) -> bool {
-        self.plan_revision == 0
+        self.plan_revision == Epoch::ZERO
             || self.previous.is_none()
                 && self.pending_moves() == 0
                 && self.rows.iter().all(|row| row.released.is_empty())
@@ -438,8 +445,12 @@ impl Layout {
     /// A slot qualifies if its row does not depend on the drive and no copy to the drive is in
     /// progress. The result is empty if the layout has never changed, or is not confirmed in
     /// `generation`.
-    pub fn unassigned_slots(&self, drive: u16, generation: u16) -> Vec<(u16, SlotMask)> {
-        if self.plan_revision == 0 || !self.is_confirmed(generation) {
+    pub fn unassigned_slots(
+        &self,
+        drive: DriveNumber,
+        generation: u16,
+    ) -> Vec<(NamespaceId, SlotMask)> {
+        if self.plan_revision == Epoch::ZERO || !self.is_confirmed(generation) {
             return Vec::new();
         }
         let is_unassigned = |row: &Row| {
@@ -447,7 +458,7 @@ impl Layout {
             !row.depends_on(drive) && copy.is_none_or(|next| next.target != drive)
         };
         let select = |rows: &[Row]| {
-            let slots = (0..).map(Slot::new).zip(rows);
+            let slots = Slot::all().zip(rows);
             slots
                 .filter_map(|(slot, row)| is_unassigned(row).then_some(slot))
                 .collect::<SlotMask>()
@@ -470,7 +481,7 @@ impl Layout {
     }
 
     /// Returns whether a drive is no longer part of the deployment.
-    pub fn is_removed(&self, drive: u16) -> bool {
+    pub fn is_removed(&self, drive: DriveNumber) -> bool {
         self.drive(drive)
             .is_none_or(|entry| entry.role == DriveRole::Removed)
     }
@@ -478,11 +489,11 @@ impl Layout {
     /// Returns whether the layout is known to be the newest. After a restore or forced recovery it
     /// is not, until [`Self::unreported_nodes`] is empty. Nothing moves or is deleted meanwhile.
     pub fn is_confirmed(&self, generation: u16) -> bool {
-        Epoch::from_u64(self.revision).generation() >= generation
+        self.revision.generation() >= generation
     }
 
     /// Returns the nodes that have not reported this revision as their newest in `generation`.
-    pub fn unreported_nodes(&self, generation: u16) -> BTreeSet<u64> {
+    pub fn unreported_nodes(&self, generation: u16) -> BTreeSet<NodeId> {
         // Drained hardware may have been unplugged.
         let drives = self
             .present_drives()
@@ -494,15 +505,19 @@ impl Layout {
     }
 
     /// Returns whether anything waits for `node` to report the revision that it has stored.
-    pub fn awaits_report(&self, node: u64, generation: u16) -> bool {
+    pub fn awaits_report(&self, node: NodeId, generation: u16) -> bool {
         if !self.is_confirmed(generation) {
             return self.unreported_nodes(generation).contains(&node);
         }
         if self.unprepared_nodes().contains(&node) {
             return true;
         }
-        let reported = self.stored.get(&node).map_or(0, |(_, revision)| *revision);
-        let is_local = |drive: u16| self.drive(drive).is_some_and(|entry| entry.node == node);
+        let reported = self
+            .stored
+            .get(&node)
+            .map_or(Epoch::ZERO, |(_, revision)| *revision);
+        let is_local =
+            |drive: DriveNumber| self.drive(drive).is_some_and(|entry| entry.node == node);
         self.rows.iter().any(|row| {
             let mut arrivals = row
                 .arrivals

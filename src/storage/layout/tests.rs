@@ -5,7 +5,7 @@ mod invariants;
 use std::time::Duration;
 
 use placement::PlanError;
-use types::{Epoch, Geometry, Slot};
+use types::{DriveNumber, Epoch, Geometry, NamespaceId, NodeId, Slot};
 
 use crate::{
     Admission, Context, DriveEntry, DriveFacts, DriveHealth, DriveRole, Edits, Facts, Labels,
@@ -24,9 +24,9 @@ const ONLINE: DriveFacts = DriveFacts {
     is_node_offline: false,
 };
 /// The epoch of every lease.
-const GRANT: u64 = 7;
+const GRANT: Epoch = Epoch::from_u64(7);
 const VOTING: Admission = Admission {
-    epoch: 0,
+    epoch: Epoch::ZERO,
     in_quorum: true,
 };
 
@@ -44,7 +44,11 @@ impl Deployment {
     fn new(nodes: u64, drives: usize, (data, parity): (u8, u8)) -> Self {
         let count = nodes as usize * drives;
         Self {
-            layout: Layout::new(data + parity, parity, (0..nodes).cycle().take(count)),
+            layout: Layout::new(
+                data + parity,
+                parity,
+                (0..nodes).map(NodeId::new).cycle().take(count),
+            ),
             admissions: vec![VOTING; count],
             facts: Facts {
                 geometry: Geometry::new(data, parity).unwrap(),
@@ -66,8 +70,9 @@ impl Deployment {
     }
 
     fn plan_move(&mut self, position: u8, source: u16, target: u16) {
+        let [source, target] = [source, target].map(DriveNumber::new);
         let moves = [(
-            0,
+            Slot::new(0),
             vec![Move {
                 position,
                 source,
@@ -96,7 +101,7 @@ impl Deployment {
 
     fn at(&self) -> RowRef {
         RowRef {
-            slot: 0,
+            slot: Slot::new(0),
             position: 0,
             fence: self.layout.rows[0].effective_fence(&self.admissions),
         }
@@ -110,22 +115,22 @@ impl Deployment {
     }
 
     fn report(&mut self, node: u64) {
-        let revision = self.layout.revision;
+        let (node, revision) = (NodeId::new(node), self.layout.revision);
         self.apply(LayoutChange::Stored { node, revision }).unwrap();
     }
 
     fn readmit(&mut self, drive: usize) {
         self.index += 1;
-        self.admissions[drive].epoch = self.index;
+        self.admissions[drive].epoch = Epoch::from_u64(self.index);
     }
 
     /// Returns the drive and state of position 0 in slot 0, and the released drives.
     fn position(&self) -> (u16, PositionState, Vec<u16>) {
         let row = &self.layout.rows[0];
         (
-            row.drives[0],
+            row.drives[0].as_u16(),
             row.state(0),
-            row.released.keys().copied().collect(),
+            row.released.keys().map(|drive| drive.as_u16()).collect(),
         )
     }
 
@@ -137,7 +142,7 @@ impl Deployment {
         };
         NodeView {
             layout: &self.layout,
-            node,
+            node: NodeId::new(node),
             admissions: self.admissions.clone(),
             health: self.facts.drives.iter().map(health).collect(),
         }
@@ -146,14 +151,14 @@ impl Deployment {
     fn add(&mut self, node: u64, count: usize) {
         let drives = vec![
             DriveEntry {
-                node,
+                node: NodeId::new(node),
                 role: DriveRole::Spare,
                 ..DriveEntry::default()
             };
             count
         ];
         self.apply(LayoutChange::AddDrives {
-            first: self.admissions.len() as u16,
+            first: DriveNumber::from_index(self.admissions.len()).unwrap(),
             drives,
         })
         .unwrap();
@@ -187,8 +192,8 @@ impl Deployment {
     }
 
     /// Reports that the first slots have no keys left under a lease.
-    fn relocate(&mut self, slots: u16, grant: u64) -> Result<(), LayoutError> {
-        let finished = (0..slots).map(|slot| (slot, grant)).collect();
+    fn relocate(&mut self, slots: u16, grant: Epoch) -> Result<(), LayoutError> {
+        let finished = (0..slots).map(|slot| (Slot::new(slot), grant)).collect();
         self.apply(LayoutChange::Relocated {
             finished,
             moved: RelocationStats::default(),
@@ -200,18 +205,22 @@ impl Deployment {
         self.apply(change).unwrap();
         while self.layout.pending_moves() > 0 {
             let before = self.layout.revision;
-            for (drive, entry) in (0..).zip(self.layout.drives.clone()) {
-                let mut rows =
-                    Vec::from_iter(self.view(entry.node).copies(drive).map(|(at, _)| at));
+            for (drive, entry) in DriveNumber::all().zip(self.layout.drives.clone()) {
+                let mut rows = Vec::from_iter(
+                    self.view(entry.node.as_u64())
+                        .copies(drive)
+                        .map(|(at, _)| at),
+                );
                 for step in [Step::Copy, Step::Vacate, Step::FinishCopy] {
                     let _ = self.apply(LayoutChange::Step(step, rows.clone()));
-                    rows.iter_mut().for_each(|at| at.fence = self.index);
+                    rows.iter_mut()
+                        .for_each(|at| at.fence = Epoch::from_u64(self.index));
                 }
                 let rebuilt = Vec::from_iter(self.layout.slots().flat_map(|(slot, row)| {
                     row.arrivals.keys().map(move |&position| {
                         (
                             RowRef {
-                                slot: slot.number(),
+                                slot,
                                 position,
                                 fence: row.fence,
                             },
@@ -219,16 +228,17 @@ impl Deployment {
                         )
                     })
                 }));
-                for (step, rows) in
-                    self.view(entry.node)
-                        .control_steps(self.facts.geometry.data(), &rebuilt, 0)
-                {
+                for (step, rows) in self.view(entry.node.as_u64()).control_steps(
+                    self.facts.geometry.data(),
+                    &rebuilt,
+                    Epoch::ZERO,
+                ) {
                     let _ = self.apply(LayoutChange::Step(step, rows));
                 }
                 if self.layout.awaits_report(entry.node, 0) {
-                    self.report(entry.node);
+                    self.report(entry.node.as_u64());
                 }
-                let slots = Vec::from_iter(self.view(entry.node).releases(drive));
+                let slots = Vec::from_iter(self.view(entry.node.as_u64()).releases(drive));
                 if !slots.is_empty() {
                     self.apply(LayoutChange::Cleaned { drive, slots }).unwrap();
                 }
@@ -265,7 +275,9 @@ fn slot_is_unassigned_only_on_drives_whose_data_is_not_needed() {
     // Of the source and the target.
     let are_unassigned = |deployment: &Deployment, generation| {
         [0, 3].map(|drive| {
-            let found = deployment.layout.unassigned_slots(drive, generation);
+            let found = deployment
+                .layout
+                .unassigned_slots(DriveNumber::new(drive), generation);
             found.iter().any(|(_, slots)| slots.contains(Slot::new(0)))
         })
     };
@@ -307,9 +319,9 @@ fn copy_does_not_count_after_its_source_or_target_was_readmitted() {
 #[test]
 fn position_is_not_vacated_while_another_is_out_of_the_quorum() {
     let mut deployment = Deployment::with_move();
-    assert_eq!(deployment.view(0).copies(0).count(), 1);
+    assert_eq!(deployment.view(0).copies(DriveNumber::new(0)).count(), 1);
     deployment.fail(1, 0);
-    assert_eq!(deployment.view(0).copies(0).count(), 0);
+    assert_eq!(deployment.view(0).copies(DriveNumber::new(0)).count(), 0);
     deployment.admissions[1].in_quorum = false;
     assert!(deployment.steps(&[Step::Copy]) && !deployment.steps(&[Step::Vacate]));
 }
@@ -326,8 +338,8 @@ fn cancelled_target_must_delete_its_copy_before_it_receives_another() {
         assert!(!deployment.steps(&[Step::Copy]));
         deployment
             .apply(LayoutChange::Cleaned {
-                drive: 3,
-                slots: vec![(0, since)],
+                drive: DriveNumber::new(3),
+                slots: vec![(Slot::new(0), Epoch::from_u64(since))],
             })
             .unwrap();
     }
@@ -368,14 +380,18 @@ fn lost_drive_keeps_its_shards_while_a_version_is_unreadable() {
     let activates = |deployment: &Deployment, has_unreadable| {
         deployment
             .view(3)
-            .control_steps(2, &[(deployment.at(), has_unreadable)], 0)
+            .control_steps(2, &[(deployment.at(), has_unreadable)], Epoch::ZERO)
             .contains(&(Step::Activate, vec![deployment.at()]))
     };
     assert!(activates(&deployment, false) && !activates(&deployment, true));
-    assert!(deployment.steps(&[Step::StartMerge(0)]) && !deployment.steps(&[Step::Activate]));
+    assert!(
+        deployment.steps(&[Step::StartMerge(DriveNumber::new(0))])
+            && !deployment.steps(&[Step::Activate])
+    );
     assert!(deployment.steps(&[Step::AbortMerge]) && !activates(&deployment, true));
     assert!(
-        deployment.steps(&[Step::StartMerge(0), Step::FinishMerge]) && activates(&deployment, true)
+        deployment.steps(&[Step::StartMerge(DriveNumber::new(0)), Step::FinishMerge])
+            && activates(&deployment, true)
     );
 }
 
@@ -387,7 +403,7 @@ fn merge_delays_other_merges_only_while_both_of_its_drives_are_online() {
     (1..4).for_each(|node| deployment.report(node));
     let is_merging = |deployment: &Deployment, slot| deployment.view(1).is_merging(Slot::new(slot));
     assert!(!is_merging(&deployment, 0));
-    assert!(deployment.steps(&[Step::StartMerge(0)]));
+    assert!(deployment.steps(&[Step::StartMerge(DriveNumber::new(0))]));
     assert!(is_merging(&deployment, 0) && !is_merging(&deployment, 1));
     for drive in [0, 3] {
         let mut deployment = deployment.clone();
@@ -402,7 +418,7 @@ fn drive_in_use_is_removed_only_by_force_and_with_a_remaining_quorum() {
     let mut deployment = Deployment::with_move();
     let mut remove = |drive, are_destroyed| {
         deployment.apply(LayoutChange::Remove {
-            drives: [drive].into(),
+            drives: [DriveNumber::new(drive)].into(),
             are_destroyed,
         })
     };
@@ -410,7 +426,7 @@ fn drive_in_use_is_removed_only_by_force_and_with_a_remaining_quorum() {
     assert_eq!(remove(0, true), Ok(()));
     assert_eq!(remove(1, true), Err(LayoutError::NoQuorum));
     deployment.carry_out_repair();
-    assert!(deployment.layout.is_drained(0));
+    assert!(deployment.layout.is_drained(DriveNumber::new(0)));
 }
 
 #[test]
@@ -421,7 +437,11 @@ fn removal_beyond_the_parity_leaves_too_few_shards() {
         ..
     } = Deployment::new(4, 4, (12, 4));
     let survives = |count, admissions: &[Admission]| {
-        layout.survives_removal(&(0..count).collect(), admissions, |_, _| 12)
+        layout.survives_removal(
+            &DriveNumber::all().take(count).collect(),
+            admissions,
+            |_, _| 12,
+        )
     };
     assert!(survives(4, &admissions) && !survives(5, &admissions));
     admissions[9].in_quorum = false;
@@ -442,7 +462,7 @@ fn restored_layout_is_frozen_until_all_nodes_agree_on_the_newest() {
     assert!(deployment.steps(&[Step::Copy, Step::Vacate, Step::FinishCopy]));
     (0..3).for_each(|node| restored.report(node));
     let removal = LayoutChange::Remove {
-        drives: [4].into(),
+        drives: [DriveNumber::new(4)].into(),
         are_destroyed: true,
     };
     restored.apply(removal).unwrap();
@@ -450,7 +470,7 @@ fn restored_layout_is_frozen_until_all_nodes_agree_on_the_newest() {
         .apply(LayoutChange::Adopt(Box::new(deployment.layout)))
         .unwrap();
     assert_eq!(restored.apply(older), Err(LayoutError::Conflict));
-    assert_eq!(Epoch::from_u64(restored.at().fence).generation(), 1);
+    assert_eq!(restored.at().fence.generation(), 1);
     for node in (0..4).rev() {
         assert_eq!(
             restored.apply(LayoutChange::Cancel),
@@ -465,7 +485,7 @@ fn restored_layout_is_frozen_until_all_nodes_agree_on_the_newest() {
 fn fifth_node_takes_a_fifth_of_the_data_and_can_be_drained_again() {
     let mut deployment = Deployment::new(4, 4, (12, 4));
     deployment.add(4, 4);
-    for drain in [[].into(), [16, 17, 18, 19].into()] {
+    for drain in [[].into(), [16, 17, 18, 19].map(DriveNumber::new).into()] {
         let preview = deployment
             .layout
             .preview(
@@ -484,7 +504,11 @@ fn fifth_node_takes_a_fifth_of_the_data_and_can_be_drained_again() {
             preview.after
         );
     }
-    assert!((16..20).all(|drive| deployment.layout.is_drained(drive)));
+    assert!(
+        (16..20)
+            .map(DriveNumber::new)
+            .all(|drive| deployment.layout.is_drained(drive))
+    );
 }
 
 #[test]
@@ -495,7 +519,7 @@ fn preview_reports_lower_tolerance_and_refuses_what_does_not_fit() {
             .layout
             .preview(
                 &Edits {
-                    drain: drives.iter().copied().collect(),
+                    drain: drives.iter().copied().map(DriveNumber::new).collect(),
                     ..Edits::default()
                 },
                 &deployment.facts,
@@ -514,7 +538,10 @@ fn preview_reports_lower_tolerance_and_refuses_what_does_not_fit() {
     assert_eq!(drain(&deployment, &[0]), Err(PlanError::NoSpace(3).into()));
     deployment.fail(0, 0);
     deployment.fail(1, 0);
-    assert_eq!(drain(&deployment, &[0]), Err(PreviewError::Offline(1)));
+    assert_eq!(
+        drain(&deployment, &[0]),
+        Err(PreviewError::Offline(DriveNumber::new(1)))
+    );
     assert_eq!(
         drain(&deployment, &[0, 1]),
         Err(PreviewError::Unrecoverable)
@@ -532,7 +559,7 @@ fn plan_must_leave_headroom_unless_it_relieves_fuller_drives() {
             .fill(DriveFacts { capacity, ..ONLINE });
         deployment.facts.shard_bytes.fill(stored / 1024);
         let edits = Edits {
-            drain: [0].into(),
+            drain: [DriveNumber::new(0)].into(),
             geometry,
             ..Edits::default()
         };
@@ -560,7 +587,7 @@ fn labels_spread_rows_over_racks_and_a_rack_outage_is_not_repaired() {
     let mut deployment = Deployment::new(6, 1, (2, 1));
     let label = |node| {
         (
-            node,
+            NodeId::new(node),
             Labels {
                 rack: format!("rack {}", node / 2),
                 ..Labels::default()
@@ -576,7 +603,7 @@ fn labels_spread_rows_over_racks_and_a_rack_outage_is_not_repaired() {
             &deployment.facts,
         )
     };
-    assert_eq!(preview(5), Err(PreviewError::Unlabeled(5)));
+    assert_eq!(preview(5), Err(PreviewError::Unlabeled(NodeId::new(5))));
     deployment.carry_out(preview(6).unwrap().change);
     assert_eq!(
         deployment.layout.summarize(&deployment.facts).tolerance[1].writes,
@@ -593,7 +620,7 @@ fn labels_spread_rows_over_racks_and_a_rack_outage_is_not_repaired() {
         moves
             .values()
             .flatten()
-            .all(|next| (next.source, next.target) == (0, 1))
+            .all(|next| (next.source.index(), next.target.index()) == (0, 1))
     );
     assert_eq!(fail_node(1, 6), Err(RepairBlocker::DomainOffline));
 }
@@ -652,11 +679,11 @@ fn keys_relocate_only_after_every_node_has_stored_the_new_rows() {
     deployment.widen().unwrap();
 
     for node in 0..4 {
-        assert_eq!(deployment.layout.owning_namespace(), 0);
+        assert_eq!(deployment.layout.owning_namespace().as_u16(), 0);
         assert_eq!(deployment.relocate(1024, GRANT), Err(LayoutError::Conflict));
         deployment.report(node);
     }
-    assert_eq!(deployment.layout.owning_namespace(), 1);
+    assert_eq!(deployment.layout.owning_namespace().as_u16(), 1);
 }
 
 #[test]
@@ -664,21 +691,29 @@ fn previous_rows_retire_only_after_every_slot_is_empty_under_its_current_lease()
     let mut deployment = Deployment::new(4, 1, (2, 1));
     deployment.widen().unwrap();
     (0..4).for_each(|node| deployment.report(node));
-    for (slots, grant) in [(1024, GRANT - 1), (1023, GRANT)] {
+    for (slots, grant) in [(1024, Epoch::from_u64(GRANT.as_u64() - 1)), (1023, GRANT)] {
         deployment.relocate(slots, grant).unwrap();
         assert_eq!(
-            deployment.apply(LayoutChange::Retire(0)),
+            deployment.apply(LayoutChange::Retire(NamespaceId::new(0))),
             Err(LayoutError::Conflict)
         );
         assert_eq!(deployment.layout.retired_namespaces().count(), 0);
     }
     deployment.relocate(1024, GRANT).unwrap();
     assert_eq!(
-        deployment.apply(LayoutChange::Retire(1)),
+        deployment.apply(LayoutChange::Retire(NamespaceId::new(1))),
         Err(LayoutError::Conflict)
     );
-    deployment.apply(LayoutChange::Retire(0)).unwrap();
-    assert!(deployment.layout.retired_namespaces().eq([0]) && deployment.layout.is_settled());
+    deployment
+        .apply(LayoutChange::Retire(NamespaceId::new(0)))
+        .unwrap();
+    assert!(
+        deployment
+            .layout
+            .retired_namespaces()
+            .eq([NamespaceId::ZERO])
+            && deployment.layout.is_settled()
+    );
 }
 
 #[test]
@@ -693,14 +728,14 @@ fn cancelled_change_of_width_returns_all_slots_and_never_reuses_its_namespace() 
         assert_eq!(
             (
                 layout.width,
-                layout.owning_namespace(),
-                layout.slots_in(1).len()
+                layout.owning_namespace().as_u16(),
+                layout.slots_in(NamespaceId::new(1)).len()
             ),
             (3, 0, 1024)
         );
     }
     assert_eq!(
-        deployment.apply(LayoutChange::Retire(0)),
+        deployment.apply(LayoutChange::Retire(NamespaceId::new(0))),
         Err(LayoutError::Conflict)
     );
     assert_eq!(deployment.widen(), Err(LayoutError::WidthChanging.into()));
@@ -708,14 +743,16 @@ fn cancelled_change_of_width_returns_all_slots_and_never_reuses_its_namespace() 
     for node in 0..4 {
         // After a restore, that node would otherwise let keys relocate to the retired rows.
         assert_eq!(
-            deployment.apply(LayoutChange::Retire(1)),
+            deployment.apply(LayoutChange::Retire(NamespaceId::new(1))),
             Err(LayoutError::Conflict)
         );
         deployment.report(node);
     }
-    deployment.apply(LayoutChange::Retire(1)).unwrap();
+    deployment
+        .apply(LayoutChange::Retire(NamespaceId::new(1)))
+        .unwrap();
     deployment.widen().unwrap();
-    assert_eq!(deployment.layout.namespace, 2);
+    assert_eq!(deployment.layout.namespace.as_u16(), 2);
 }
 
 #[test]
@@ -725,7 +762,7 @@ fn change_of_width_that_gave_up_a_drive_cannot_be_cancelled() {
     deployment.layout.drives[0].is_lost = true;
     deployment.widen().unwrap();
     (1..5).for_each(|node| deployment.report(node));
-    assert_eq!(deployment.layout.owning_namespace(), 1);
+    assert_eq!(deployment.layout.owning_namespace().as_u16(), 1);
     assert_eq!(
         deployment.apply(LayoutChange::Cancel),
         Err(LayoutError::Irreversible)
@@ -743,7 +780,7 @@ fn drive_that_the_previous_rows_need_is_neither_drained_nor_given_up() {
         (0..5).for_each(|node| deployment.report(node));
         let drain = |deployment: &Deployment, drive| {
             let edits = Edits {
-                drain: [drive].into(),
+                drain: [DriveNumber::new(drive)].into(),
                 ..Edits::default()
             };
             deployment.layout.preview(&edits, &deployment.facts).err()
@@ -757,7 +794,7 @@ fn drive_that_the_previous_rows_need_is_neither_drained_nor_given_up() {
         deployment.facts.drives[0].is_node_offline = is_node_offline;
         assert_eq!(
             drain(&deployment, 0),
-            Some(PreviewError::NeededByPreviousRows(0))
+            Some(PreviewError::NeededByPreviousRows(DriveNumber::new(0)))
         );
         assert_eq!(
             deployment.repair(),
@@ -777,7 +814,10 @@ fn cancellation_needs_a_majority_of_the_new_rows() {
     deployment.layout.drives[2].is_lost = true;
     assert_eq!(deployment.layout.drives_needed_to_cancel(), [].into());
     deployment.layout.drives[3].is_lost = true;
-    assert_eq!(deployment.layout.drives_needed_to_cancel(), [2, 3].into());
+    assert_eq!(
+        deployment.layout.drives_needed_to_cancel(),
+        [2, 3].map(DriveNumber::new).into()
+    );
 }
 
 /// Plans a change of the code, on drives of 360 MiB. The old drives store 240 MiB each in this many
@@ -810,7 +850,7 @@ fn change_of_width_is_refused_without_working_space_for_the_largest_key() {
     assert_eq!(
         plan_recoding((2, 2), (3, 2), 1).1,
         Err(PreviewError::NoWorkingSpace {
-            drive: 0,
+            drive: DriveNumber::new(0),
             bytes: 160 << 20
         })
     );
@@ -866,7 +906,7 @@ fn restored_change_of_width_searches_both_namespaces_for_every_slot() {
         .apply(LayoutChange::Adopt(Box::new(deployment.layout)))
         .unwrap();
     assert_eq!(
-        [0, 1].map(|namespace| restored.layout.slots_in(namespace).len()),
+        [0, 1].map(|namespace| restored.layout.slots_in(NamespaceId::new(namespace)).len()),
         [1024; 2]
     );
 }
@@ -877,7 +917,7 @@ fn removing_a_destroyed_single_drive_keeps_the_relocated_keys_available() {
     deployment.add(0, 3);
     deployment.widen().unwrap();
     let removal = LayoutChange::Remove {
-        drives: [0].into(),
+        drives: [DriveNumber::new(0)].into(),
         are_destroyed: true,
     };
     assert_eq!(
@@ -886,7 +926,10 @@ fn removing_a_destroyed_single_drive_keeps_the_relocated_keys_available() {
     );
     deployment.report(0);
     deployment.apply(removal).unwrap();
-    assert_eq!(deployment.layout.retirable_namespace(), Some(0));
+    assert_eq!(
+        deployment.layout.retirable_namespace(),
+        Some(NamespaceId::ZERO)
+    );
     assert_eq!(
         deployment.apply(LayoutChange::Cancel),
         Err(LayoutError::Irreversible)

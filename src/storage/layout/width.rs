@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::mem::swap;
 
 use serde::{Deserialize, Serialize};
-use types::{Geometry, Slot, SlotMask};
+use types::{DriveNumber, Epoch, Geometry, NamespaceId, NodeId, Slot, SlotMask};
 
 use crate::change::{Context, LayoutError};
 use crate::table::{DriveEntry, DriveRole, Layout, Progress, Row, distinct_rows, partition_count};
@@ -13,13 +13,13 @@ use crate::table::{DriveEntry, DriveRole, Layout, Progress, Row, distinct_rows, 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WidthChange {
     /// The [`Layout::plan_revision`] for which it was computed.
-    pub based_on: u64,
+    pub based_on: Epoch,
     /// The entries that change.
-    pub drives: BTreeMap<u16, DriveEntry>,
+    pub drives: BTreeMap<DriveNumber, DriveEntry>,
     /// The new [`Layout::parity`].
     pub parity: u8,
     /// The drives of each slot.
-    pub rows: Vec<Vec<u16>>,
+    pub rows: Vec<Vec<DriveNumber>>,
     /// The size of the plan.
     pub progress: Progress,
 }
@@ -28,7 +28,7 @@ pub struct WidthChange {
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Previous {
     /// See [`Layout::namespace`].
-    pub namespace: u16,
+    pub namespace: NamespaceId,
     /// See [`Layout::width`].
     pub width: u8,
     /// See [`Layout::parity`].
@@ -39,16 +39,16 @@ pub struct Previous {
     #[serde(with = "distinct_rows")]
     pub rows: Vec<Row>,
     /// The epoch at which the change began, or was cancelled.
-    pub since: u64,
+    pub since: Epoch,
     /// Whether keys relocate. Until then, these rows have all keys and receive the new ones.
     pub is_started: bool,
     /// Whether the change was cancelled, so that keys return to their earlier rows.
     pub is_cancelled: bool,
     /// The slots that may still have keys here.
-    pub remaining: BTreeSet<u16>,
+    pub remaining: BTreeSet<Slot>,
     /// The lost drives without which a slot may finish. They can hide interrupted writes, so a
     /// finished slot must never use these rows again.
-    pub given_up: BTreeSet<u16>,
+    pub given_up: BTreeSet<DriveNumber>,
     /// The sum of all reports. A node that crashes loses its last few seconds.
     pub moved: RelocationStats,
 }
@@ -75,10 +75,10 @@ impl Layout {
     }
 
     /// Returns the slots that may have keys in a namespace.
-    pub fn slots_in(&self, namespace: u16) -> SlotMask {
+    pub fn slots_in(&self, namespace: NamespaceId) -> SlotMask {
         match &self.previous {
             Some(previous) if previous.namespace == namespace => {
-                previous.remaining.iter().copied().map(Slot::new).collect()
+                previous.remaining.iter().copied().collect()
             }
             _ if self.owning_namespace() == namespace => SlotMask::all(),
             _ => SlotMask::default(),
@@ -86,7 +86,7 @@ impl Layout {
     }
 
     /// Returns the namespace that receives new keys.
-    pub fn owning_namespace(&self) -> u16 {
+    pub fn owning_namespace(&self) -> NamespaceId {
         let waiting = self
             .previous
             .as_ref()
@@ -95,9 +95,10 @@ impl Layout {
     }
 
     /// Returns the namespaces that will never be used again, so that drives may delete them.
-    pub fn retired_namespaces(&self) -> impl Iterator<Item = u16> {
+    pub fn retired_namespaces(&self) -> impl Iterator<Item = NamespaceId> {
         let previous = self.previous.as_ref().map(|previous| previous.namespace);
-        (0..=self.last_namespace)
+        (0..=self.last_namespace.as_u16())
+            .map(NamespaceId::new)
             .filter(move |other| *other != self.namespace && Some(*other) != previous)
     }
 
@@ -107,7 +108,7 @@ impl Layout {
     /// Their drives then reject every node that knows only the previous rows, or missed the
     /// cancellation, also after a restore. Lost drives are exempt in rows that have a majority
     /// without them.
-    pub fn unprepared_nodes(&self) -> BTreeSet<u64> {
+    pub fn unprepared_nodes(&self) -> BTreeSet<NodeId> {
         let Some(previous) = self
             .previous
             .as_ref()
@@ -123,7 +124,7 @@ impl Layout {
                 entry.role != DriveRole::Removed && !(entry.is_lost && has_majority)
             })
         });
-        let is_behind = |node: &u64| {
+        let is_behind = |node: &NodeId| {
             self.stored
                 .get(node)
                 .is_none_or(|(_, stored)| *stored < previous.since)
@@ -137,18 +138,18 @@ impl Layout {
     /// These drives must therefore return or be replaced, and must not be given up.
     pub fn drives_needed_by_previous_rows(
         &self,
-        is_available: impl Fn(u16) -> bool,
-    ) -> BTreeSet<u16> {
+        is_available: impl Fn(DriveNumber) -> bool,
+    ) -> BTreeSet<DriveNumber> {
         let rows = self.previous.iter().flat_map(|previous| {
             let slots = previous.remaining.iter();
-            slots.filter_map(|slot| previous.rows.get(usize::from(*slot)))
+            slots.filter_map(|slot| previous.rows.get(slot.stored_index()))
         });
         self.missing_for_majority(rows, is_available)
     }
 
     /// Returns the lost drives that would keep a cancellation from finishing, because it makes the
     /// present rows the previous ones.
-    pub fn drives_needed_to_cancel(&self) -> BTreeSet<u16> {
+    pub fn drives_needed_to_cancel(&self) -> BTreeSet<DriveNumber> {
         let reverses = |previous: &Previous| previous.is_started && !previous.is_cancelled;
         if !self.previous.as_ref().is_some_and(reverses) {
             return BTreeSet::new();
@@ -160,8 +161,8 @@ impl Layout {
     fn missing_for_majority<'a>(
         &self,
         rows: impl Iterator<Item = &'a Row>,
-        is_available: impl Fn(u16) -> bool,
-    ) -> BTreeSet<u16> {
+        is_available: impl Fn(DriveNumber) -> bool,
+    ) -> BTreeSet<DriveNumber> {
         rows.filter(|row| row.voters(&is_available).len() <= row.drives.len() / 2)
             .flat_map(|row| row.drives.iter().copied())
             .filter(|drive| !is_available(*drive) && !self.is_removed(*drive))
@@ -175,7 +176,7 @@ impl Layout {
             previous.is_started = true;
             // With a drive given up, there cannot have been a reversal.
             if previous.given_up.is_empty() {
-                previous.remaining = (0..Slot::COUNT).collect();
+                previous.remaining = Slot::all().collect();
             }
         }
     }
@@ -184,7 +185,7 @@ impl Layout {
     pub(crate) fn check_width_change(&self) -> Result<(), LayoutError> {
         if self.previous.is_some() {
             Err(LayoutError::WidthChanging)
-        } else if self.last_namespace + 1 >= Slot::NAMESPACES {
+        } else if self.last_namespace.next().is_none() {
             Err(LayoutError::NoNamespace)
         } else {
             self.check_no_arrivals()
@@ -201,7 +202,7 @@ impl Layout {
         change: &WidthChange,
         context: &Context<'_>,
     ) -> Result<(), LayoutError> {
-        let epoch = context.epoch.as_u64();
+        let epoch = context.epoch;
         let drives = self.edited_drives(change.based_on, &change.drives)?;
         self.check_width_change()?;
         let width = change
@@ -211,12 +212,12 @@ impl Layout {
         let width = width
             .filter(|width| Geometry::new(*width, 0).is_ok() && change.parity <= width / 2)
             .ok_or(LayoutError::Malformed)?;
-        let accepts = |drive: &&u16| {
+        let accepts = |drive: &&DriveNumber| {
             drives
-                .get(usize::from(**drive))
+                .get(drive.index())
                 .is_some_and(DriveEntry::accepts_positions)
         };
-        let is_valid = |row: &Vec<u16>| {
+        let is_valid = |row: &Vec<DriveNumber>| {
             row.len() == usize::from(width)
                 && BTreeSet::from_iter(row.iter().filter(accepts)).len() == row.len()
         };
@@ -238,7 +239,7 @@ impl Layout {
             ..Row::default()
         });
         let active = drives.iter().filter(|entry| entry.accepts_positions());
-        self.last_namespace += 1;
+        self.last_namespace = self.last_namespace.next().ok_or(LayoutError::NoNamespace)?;
         self.previous = Some(Previous {
             namespace: self.last_namespace,
             width,
@@ -246,7 +247,7 @@ impl Layout {
             partitions: partition_count(active.count(), width),
             rows: rows.collect(),
             since: epoch,
-            remaining: (0..Slot::COUNT).collect(),
+            remaining: Slot::all().collect(),
             ..Previous::default()
         });
         for row in &mut self.rows {
@@ -261,7 +262,7 @@ impl Layout {
     }
 
     /// Makes the keys return to the previous rows, unless they already do.
-    pub(crate) fn reverse_relocation(&mut self, epoch: u64) -> Result<(), LayoutError> {
+    pub(crate) fn reverse_relocation(&mut self, epoch: Epoch) -> Result<(), LayoutError> {
         let idle = self.check_no_arrivals();
         let Some(previous) = self
             .previous
@@ -274,7 +275,7 @@ impl Layout {
             return Err(LayoutError::Irreversible);
         }
         idle?;
-        previous.remaining = (0..Slot::COUNT).filter(|_| previous.is_started).collect();
+        previous.remaining = Slot::all().filter(|_| previous.is_started).collect();
         previous.is_started = true;
         previous.is_cancelled = true;
         previous.since = epoch;
@@ -295,7 +296,10 @@ impl Layout {
             return false;
         };
         let mut has_changed = !std::mem::replace(&mut previous.is_started, true);
-        for (drive, _) in (0..).zip(&self.drives).filter(|(_, entry)| entry.is_lost) {
+        for (drive, _) in DriveNumber::all()
+            .zip(&self.drives)
+            .filter(|(_, entry)| entry.is_lost)
+        {
             has_changed |= previous.rows.iter().any(|row| row.depends_on(drive))
                 && previous.given_up.insert(drive);
         }
@@ -304,7 +308,7 @@ impl Layout {
 
     pub(crate) fn record_relocation(
         &mut self,
-        finished: &[(u16, u64)],
+        finished: &[(Slot, Epoch)],
         moved: RelocationStats,
         context: &Context<'_>,
     ) -> Result<(), LayoutError> {
@@ -318,7 +322,7 @@ impl Layout {
             ..
         } = previous.ok_or(LayoutError::Conflict)?;
         for (slot, grant) in finished {
-            if context.grants.get(usize::from(*slot)) == Some(grant) {
+            if context.grants.get(slot.stored_index()) == Some(grant) {
                 remaining.remove(slot);
             }
         }
@@ -329,7 +333,7 @@ impl Layout {
     }
 
     /// Returns the previous namespace if nothing keeps it from being retired.
-    pub fn retirable_namespace(&self) -> Option<u16> {
+    pub fn retirable_namespace(&self) -> Option<NamespaceId> {
         let previous = self.previous.as_ref()?;
         (previous.remaining.is_empty() && self.unprepared_nodes().is_empty())
             .then_some(previous.namespace)
@@ -338,8 +342,8 @@ impl Layout {
     /// Finishes the slots whose previous row was removed as a whole. Its keys are lost, and must not
     /// keep the relocated ones unavailable.
     pub(crate) fn abandon_removed_rows(&mut self) {
-        let is_removed = |drive: &u16| {
-            let entry = self.drives.get(usize::from(*drive));
+        let is_removed = |drive: &DriveNumber| {
+            let entry = self.drives.get(drive.index());
             entry.is_none_or(|entry| entry.role == DriveRole::Removed)
         };
         if let Some(Previous {
@@ -350,13 +354,17 @@ impl Layout {
         }) = &mut self.previous
         {
             remaining.retain(|slot| {
-                rows.get(usize::from(*slot))
+                rows.get(slot.stored_index())
                     .is_some_and(|row| !row.drives.iter().all(is_removed))
             });
         }
     }
 
-    pub(crate) fn retire(&mut self, namespace: u16, epoch: u64) -> Result<(), LayoutError> {
+    pub(crate) fn retire(
+        &mut self,
+        namespace: NamespaceId,
+        epoch: Epoch,
+    ) -> Result<(), LayoutError> {
         if self.retirable_namespace() != Some(namespace) {
             return Err(LayoutError::Conflict);
         }

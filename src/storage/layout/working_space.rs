@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use quorum::{DriveMask, WritePolicy};
-use types::Geometry;
+use types::{DriveNumber, Geometry};
 
 use crate::plan::{Facts, PreviewError};
 use crate::table::{Layout, Row};
@@ -80,7 +80,7 @@ pub(crate) fn check_working_space(
     resident_bytes: &[u64],
     facts: &Facts,
 ) -> Result<(), PreviewError> {
-    let mut demands = BTreeMap::<u16, Demand>::new();
+    let mut demands = BTreeMap::<DriveNumber, Demand>::new();
     let mut update = |rows: &[Row], sizes: &[u64], add: &dyn Fn(&mut Demand, u64)| {
         for (row, bytes) in rows.iter().zip(sizes) {
             for drive in &row.drives {

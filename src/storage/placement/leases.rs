@@ -26,7 +26,7 @@ pub fn balance_leases(
     let mut slots: BTreeMap<LeaseholderId, Vec<Slot>> =
         live.iter().map(|owner| (*owner, Vec::new())).collect();
     let mut free = Vec::new();
-    for slot in (0..Slot::COUNT).map(Slot::new) {
+    for slot in Slot::all() {
         let owner = current.get(slot.index()).copied().flatten();
         match owner.and_then(|owner| slots.get_mut(&owner)) {
             Some(owned) => owned.push(slot),
@@ -126,10 +126,7 @@ mod tests {
         let grants = balance_leases(&[], &processes(1));
         assert_eq!(grants.len(), 1);
         assert_eq!(grants[0].0, process(1));
-        assert_eq!(
-            grants[0].1,
-            (0..Slot::COUNT).map(Slot::new).collect::<Vec<_>>()
-        );
+        assert_eq!(grants[0].1, Slot::all().collect::<Vec<_>>());
     }
 
     #[test]

@@ -23,8 +23,8 @@ pub struct NodeSpread(Vec<usize>);
 
 impl NodeSpread {
     /// Counts the drives, given the node of each.
-    pub fn new(nodes: impl IntoIterator<Item = u64>) -> Self {
-        Self(drives_per_node(nodes.into_iter().map(NodeId::new)))
+    pub fn new(nodes: impl IntoIterator<Item = NodeId>) -> Self {
+        Self(drives_per_node(nodes.into_iter()))
     }
 
     /// Returns the width that one pattern for all of these drives would get.
@@ -91,7 +91,7 @@ mod tests {
 
     fn spread(counts: &[usize]) -> NodeSpread {
         let nodes = (0..).zip(counts);
-        NodeSpread::new(nodes.flat_map(|(node, count)| vec![node; *count]))
+        NodeSpread::new(nodes.flat_map(|(node, count)| vec![NodeId::new(node); *count]))
     }
 
     #[test]

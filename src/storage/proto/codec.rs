@@ -11,8 +11,8 @@ use drive::{
     WatermarkUpdate,
 };
 use types::{
-    DataId, DeploymentId, DriveId, Epoch, Etag, Geometry, RecordHeader, SequenceNumber, Slot,
-    Timestamp, VersionId, WriteSet,
+    DataId, DeploymentId, DriveId, DriveNumber, Epoch, Etag, Geometry, RecordHeader,
+    SequenceNumber, Slot, Timestamp, VersionId, WriteSet,
 };
 
 use crate::{self as proto, Convert};
@@ -335,18 +335,19 @@ pub fn decode_record_id(id: proto::RecordId) -> Option<(SequenceNumber, Sequence
 }
 
 /// Encodes pairs of drive number and log position.
-pub fn encode_peers(peers: &[(u16, u64)]) -> Vec<proto::PeerLogPosition> {
-    let peer = |(drive, position): &(u16, u64)| proto::PeerLogPosition {
-        drive: (*drive).into(),
+pub fn encode_peers(peers: &[(DriveNumber, u64)]) -> Vec<proto::PeerLogPosition> {
+    let peer = |(drive, position): &(DriveNumber, u64)| proto::PeerLogPosition {
+        drive: drive.to_proto(),
         log_position: *position,
     };
     peers.iter().map(peer).collect()
 }
 
 /// Decodes pairs of drive number and log position, and skips invalid ones.
-pub fn decode_peers(peers: &[proto::PeerLogPosition]) -> Vec<(u16, u64)> {
-    let peer =
-        |peer: &proto::PeerLogPosition| Some((u16::try_from(peer.drive).ok()?, peer.log_position));
+pub fn decode_peers(peers: &[proto::PeerLogPosition]) -> Vec<(DriveNumber, u64)> {
+    let peer = |peer: &proto::PeerLogPosition| {
+        Some((DriveNumber::from_proto(peer.drive)?, peer.log_position))
+    };
     peers.iter().filter_map(peer).collect()
 }
 

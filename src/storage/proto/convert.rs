@@ -13,8 +13,9 @@ use drive::{
 };
 use quorum::DriveMask;
 use types::{
-    BucketId, DataLocation, Epoch, Etag, Foreign, ForeignOrigin, NanoTimestamp, RecordHeader,
-    RecordKind, SequenceNumber, Slot, SlotMask, StorageClass, Timestamp, VersionId,
+    BucketId, DataLocation, DriveNumber, Epoch, Etag, Foreign, ForeignOrigin, NamespaceId,
+    NanoTimestamp, NodeId, RecordHeader, RecordKind, SequenceNumber, Slot, SlotMask, StorageClass,
+    Timestamp, VersionId,
 };
 
 use crate::{self as proto, bootstrap, codec};
@@ -141,6 +142,9 @@ convert! { [u8; 16], Bytes, |array| array.to_vec().into(), |bytes| bytes[..].try
 convert! { [u8; 32], Bytes, |array| array.to_vec().into(), |bytes| bytes[..].try_into().ok() }
 convert! { BucketId, u64, |id| id.as_u64(), |id| Some(Self::from_u64(id)) }
 convert! { Epoch, u64, |epoch| epoch.as_u64(), |epoch| Some(Self::from_u64(epoch)) }
+convert! { NodeId, u64, |node| node.as_u64(), |node| Some(Self::new(node)) }
+convert! { DriveNumber, u32, |at| at.as_u16().into(), |at| u16::from_proto(at).map(Self::new) }
+convert! { NamespaceId, u32, |id| id.as_u16().into(), |id| u16::from_proto(id).map(Self::new) }
 convert! { Timestamp, u64, |time| time.as_millis(), |ms| Some(Self::from_millis(ms)) }
 convert! { NanoTimestamp, u64, |time| time.as_nanos(), |nanos| Some(Self::from_nanos(nanos)) }
 convert! { SequenceNumber, proto::SequenceNumber, |seq| (*seq).into(), |seq| Some(seq.into()) }

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use futures_util::future::{BoxFuture, join_all, select};
 use tokio::sync::watch;
-use types::{Slot, SlotMask};
+use types::{NamespaceId, Slot, SlotMask};
 
 use crate::error::Error;
 use crate::set::ErasureSet;
@@ -27,7 +27,7 @@ impl NamespaceMap {
         self.other.iter().chain([&self.owner])
     }
 
-    pub(crate) fn get(&self, id: u16) -> Option<&Arc<Namespace>> {
+    pub(crate) fn get(&self, id: NamespaceId) -> Option<&Arc<Namespace>> {
         self.iter().find(|namespace| namespace.id == id)
     }
 
@@ -39,7 +39,7 @@ impl NamespaceMap {
     }
 
     /// Returns the slots that may have keys in a namespace.
-    pub(crate) fn slots_in(&self, id: u16) -> SlotMask {
+    pub(crate) fn slots_in(&self, id: NamespaceId) -> SlotMask {
         match self.get(id) {
             Some(_) if id == self.owner.id => SlotMask::all(),
             Some(_) => self.relocating,
@@ -56,7 +56,7 @@ impl NamespaceMap {
         }
     }
 
-    fn summary(&self) -> (u16, Option<u16>, SlotMask) {
+    fn summary(&self) -> (NamespaceId, Option<NamespaceId>, SlotMask) {
         (
             self.owner.id,
             self.other.as_ref().map(|other| other.id),
@@ -143,7 +143,7 @@ impl Namespaces {
                 self.wait_until(is_retired).await;
             }
         };
-        join_all((0..Slot::NAMESPACES).map(follow)).await;
+        join_all(NamespaceId::all().map(follow)).await;
     }
 }
 

@@ -25,7 +25,7 @@ use drive::QueueEntryId;
 use futures_util::future::{join_all, join4};
 use quorum::{ProtocolRule, is_rule_disabled};
 use tokio::sync::{Mutex, Notify};
-use types::{DeploymentId, Slot, SlotMask};
+use types::{DeploymentId, NamespaceId, Slot, SlotMask};
 
 use crate::namespaces::Namespaces;
 use crate::protocol::queue::TargetId;
@@ -77,7 +77,7 @@ impl DurableQueue {
             services: Arc::clone(&shared.services),
             namespaces: Arc::clone(namespaces),
             backlog,
-            namespace_locks: (0..Slot::NAMESPACES).map(|_| Mutex::new(())).collect(),
+            namespace_locks: NamespaceId::all().map(|_| Mutex::new(())).collect(),
             rewrite_lock: Mutex::new(()),
             rewrites: AtomicU64::new(0),
             refusals: Notify::new(),

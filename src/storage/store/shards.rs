@@ -267,7 +267,7 @@ impl ExtentReader {
             let drive = self.set.drives[self.drive_of(shard)].member().number;
             self.set
                 .hedge
-                .measure(drive.into(), reader.read(read))
+                .measure(drive.index(), reader.read(read))
                 .await
         };
         let frame = frame.map_err(|error| {

@@ -26,7 +26,10 @@ use futures_util::future::BoxFuture;
 use layout::Layout;
 use placement::ConfiguredParity;
 use tokio::time::Instant;
-use types::{BucketId, DeploymentId, Epoch, ObjectKey, RecordHeader, RecordKind, Slot, VersionId};
+use types::{
+    BucketId, DeploymentId, DriveNumber, Epoch, ObjectKey, RecordHeader, RecordKind, Slot,
+    VersionId,
+};
 
 use crate::commit::rewrite::fetch_record;
 use crate::store::layouts::{AppliedLayout, start_namespace};
@@ -133,7 +136,7 @@ impl Store {
             counters: Arc::default(),
             services: Arc::new(services),
         };
-        for (number, drive) in (0..).zip(drives) {
+        for (number, drive) in DriveNumber::all().zip(drives) {
             shared.drives.get(number).attach(drive);
         }
         shared.drives.merge_peer_log_positions();
@@ -152,7 +155,7 @@ impl Store {
             shared,
         };
         let admission = layout::Admission {
-            epoch: membership.as_u64(),
+            epoch: membership,
             in_quorum: true,
         };
         store.apply_layout(layout, &vec![admission; layout.drives.len()], || {});

@@ -18,7 +18,7 @@ use futures_util::future::{BoxFuture, join_all, try_join};
 use futures_util::stream::FuturesUnordered;
 use tokio::sync::Semaphore;
 use tokio::time::Instant;
-use types::{Epoch, SequenceNumber, Slot, SlotMask};
+use types::{DriveNumber, Epoch, SequenceNumber, Slot, SlotMask};
 
 use crate::error::Error;
 use crate::queue::drives::BODIES_PER_REQUEST;
@@ -61,7 +61,7 @@ pub struct Route {
     /// The position in the slot's row.
     pub position: u8,
     /// The number of the receiving drive.
-    pub target: u16,
+    pub target: DriveNumber,
     /// The row's fence for the current round.
     pub fence: Epoch,
 }
@@ -85,13 +85,13 @@ struct KeyWork {
 }
 
 /// A record key, with the records of the source and of each target.
-type ComparedKey = (Vec<u8>, KeyRecords, BTreeMap<u16, KeyRecords>);
+type ComparedKey = (Vec<u8>, KeyRecords, BTreeMap<DriveNumber, KeyRecords>);
 
 /// A pass over all keys of some slots.
 struct Comparison {
     slots: SlotMask,
     source: IndexReader,
-    targets: BTreeMap<u16, IndexReader>,
+    targets: BTreeMap<DriveNumber, IndexReader>,
 }
 
 /// An incremental transfer. Created by [`Mover::transfer`](crate::Mover::transfer).
@@ -125,7 +125,7 @@ impl Transfer {
     pub(crate) fn new(
         namespace: &Arc<Namespace>,
         kind: TransferKind,
-        source: u16,
+        source: DriveNumber,
         routes: BTreeMap<Slot, Route>,
     ) -> Self {
         let source = namespace.member(source);
@@ -181,7 +181,7 @@ impl Transfer {
             let (changes, overflowed) = self.source.shared.changes.lock().take(slots, fence);
             self.changes = changes;
             let slots = std::mem::take(&mut self.uncompared).or(overflowed);
-            let mut by_target = BTreeMap::<u16, SlotMask>::new();
+            let mut by_target = BTreeMap::<DriveNumber, SlotMask>::new();
             for (slot, route) in self
                 .routes
                 .iter()
@@ -389,7 +389,7 @@ impl Transfer {
 impl Comparison {
     /// Returns the next key of any drive, with the records of the source and of the targets. An
     /// error names a target if the comparison can continue without it.
-    async fn next(&mut self) -> Result<Option<ComparedKey>, (Option<u16>, drive::Error)> {
+    async fn next(&mut self) -> Result<Option<ComparedKey>, (Option<DriveNumber>, drive::Error)> {
         let mut first = self.source.peek().await.map_err(|error| (None, error))?;
         for (target, reader) in &mut self.targets {
             let name = reader

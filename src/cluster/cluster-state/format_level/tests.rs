@@ -8,6 +8,7 @@ use drive::{Drive, MemoryDrive};
 use futures_util::FutureExt;
 use openraft::storage::{RaftLogStorageExt, RaftStateMachine};
 use serde_json::json;
+use types::NodeId;
 
 use super::*;
 use crate::mirror::{self, Mirror, RecordChange};
@@ -22,8 +23,10 @@ const TOO_NEW: FormatLevel = FormatLevel(SUPPORTED_LEVEL.0 + 1);
 fn config(peers: &[u64]) -> ClusterStateConfig {
     let drive: Arc<dyn Drive> = Arc::new(MemoryDrive::at(0));
     let secret = ClusterSecret::from_bytes([7; 32]);
-    let mut config = ClusterStateConfig::single_node(vec![drive], secret, 1);
-    let peers = peers.iter().map(|node| (*node, NodeConfig::default()));
+    let mut config = ClusterStateConfig::single_node(vec![drive], secret, NodeId::new(1));
+    let peers = peers
+        .iter()
+        .map(|node| (NodeId::new(*node), NodeConfig::default()));
     config.nodes.extend(peers);
     config
 }
@@ -89,16 +92,19 @@ async fn newer_command_is_not_logged_until_level_is_raised() {
     let local = LocalRaftState::read(config.drives.clone(), &config.cipher);
     let local = local.await.unwrap();
     assert!(local.state().buckets.contains_key("photos"));
-    local.force_new_cluster(1, backup, 0).await.unwrap();
+    local
+        .force_new_cluster(NodeId::new(1), backup, 0)
+        .await
+        .unwrap();
     assert_eq!(start(&config).await.view().format_level, SUPPORTED_LEVEL);
 }
 
 #[tokio::test(start_paused = true)]
 async fn raise_names_old_and_offline_nodes_but_not_removed_ones() {
     let mut config = config(&[2, 3, 4, 5]);
-    config.removed_nodes.insert(5);
+    config.removed_nodes.insert(NodeId::new(5));
     let node = ClusterState::open(config).await.unwrap();
-    let levels = BTreeMap::from([(2, 1..=TOO_NEW.0), (3, 1..=1)]);
+    let levels = BTreeMap::from([(NodeId::new(2), 1..=TOO_NEW.0), (NodeId::new(3), 1..=1)]);
     for (level, lacking) in [(SUPPORTED_LEVEL, &[3, 4][..]), (TOO_NEW, &[1, 3, 4])] {
         let names = lacking.iter().map(|node| format!("node {node}")).collect();
         let raised = node.raise_format_level(level, levels.clone()).await;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use auth::{ISSUER_KEY, Owner};
 use serde::{Deserialize, Serialize};
+use types::Epoch;
 
 use super::{Identities, ServiceAccount};
 use crate::shared::Shared;
@@ -19,7 +20,7 @@ pub struct FederatedGrant {
     /// The identity provider's claims by condition key.
     pub claims: BTreeMap<String, Vec<String>>,
     /// The user's revocation epoch. Revoking all of the user's sessions also ends the grant.
-    pub generation: u64,
+    pub generation: Epoch,
 }
 
 impl ServiceAccount {
@@ -95,9 +96,9 @@ impl Identities {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
 pub struct FederatedRevocations {
     /// The epoch of the last revocation for all federated users.
-    since: u64,
+    since: Epoch,
     /// The epochs of later revocations for individual users.
-    names: Shared<BTreeMap<String, u64>>,
+    names: Shared<BTreeMap<String, Epoch>>,
 }
 
 /// Returns the provider in the name of a federated user.
@@ -114,7 +115,7 @@ pub(super) fn matching_names(user: &str) -> impl Iterator<Item = &str> {
 
 impl FederatedRevocations {
     /// Iterates over the revoked users and their epochs. `None` stands for all.
-    pub(super) fn revocations(&self) -> impl Iterator<Item = (Option<String>, u64)> {
+    pub(super) fn revocations(&self) -> impl Iterator<Item = (Option<String>, Epoch)> {
         let names = self
             .names
             .iter()
@@ -122,14 +123,14 @@ impl FederatedRevocations {
         [(None, self.since)].into_iter().chain(names)
     }
 
-    pub(super) fn sessions_since(&self, name: &str) -> u64 {
+    pub(super) fn sessions_since(&self, name: &str) -> Epoch {
         let epochs = matching_names(name).filter_map(|name| self.names.get(name).copied());
         epochs.max().unwrap_or(self.since)
     }
 
     /// Revokes the sessions of one user, or of all if `name` is `None`. A bare subject matches at
     /// every provider.
-    pub(super) fn revoke_sessions(&mut self, name: Option<&str>, epoch: u64) {
+    pub(super) fn revoke_sessions(&mut self, name: Option<&str>, epoch: Epoch) {
         match name {
             Some(name) if self.names.len() < NAMES_MAX || self.names.contains_key(name) => {
                 self.names.make_mut().insert(name.to_owned(), epoch);
@@ -151,33 +152,33 @@ mod tests {
         let mut revocations = FederatedRevocations::default();
         let ann = "openid=ann";
         let bob = "openid=bob";
-        revocations.revoke_sessions(Some(ann), 1);
+        revocations.revoke_sessions(Some(ann), Epoch::from_u64(1));
         assert_eq!(
             (
                 revocations.sessions_since(ann),
                 revocations.sessions_since(bob)
             ),
-            (1, 0)
+            (Epoch::from_u64(1), Epoch::ZERO)
         );
         for epoch in 2..=NAMES_MAX as u64 + 1 {
-            revocations.revoke_sessions(Some(&epoch.to_string()), epoch);
+            revocations.revoke_sessions(Some(&epoch.to_string()), Epoch::from_u64(epoch));
         }
         let all = NAMES_MAX as u64 + 1;
         assert_eq!(
             (revocations.sessions_since(ann), revocations.names.len()),
-            (all, 0)
+            (Epoch::from_u64(all), 0)
         );
-        revocations.revoke_sessions(None, all + 1);
-        assert_eq!(revocations.sessions_since(ann), all + 1);
+        revocations.revoke_sessions(None, Epoch::from_u64(all + 1));
+        assert_eq!(revocations.sessions_since(ann), Epoch::from_u64(all + 1));
     }
 
     #[test]
     fn bare_subject_matches_every_provider() {
         let mut revocations = FederatedRevocations::default();
-        revocations.revoke_sessions(Some("a=b"), 1);
-        revocations.revoke_sessions(Some("openid-staff=ann"), 2);
-        revocations.revoke_sessions(Some("ann"), 3);
-        revocations.revoke_sessions(Some("tls=ann"), 4);
+        revocations.revoke_sessions(Some("a=b"), Epoch::from_u64(1));
+        revocations.revoke_sessions(Some("openid-staff=ann"), Epoch::from_u64(2));
+        revocations.revoke_sessions(Some("ann"), Epoch::from_u64(3));
+        revocations.revoke_sessions(Some("tls=ann"), Epoch::from_u64(4));
         for (name, since) in [
             ("openid=a=b", 1),
             ("openid=ann", 3),
@@ -185,7 +186,7 @@ mod tests {
             ("tls=ann", 4),
             ("openid=ann2", 0),
         ] {
-            assert_eq!(revocations.sessions_since(name), since, "{name}");
+            assert_eq!(revocations.sessions_since(name).as_u64(), since, "{name}");
         }
     }
 }

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
+use types::Epoch;
 
 use super::{CommandError, Credential, Group, Identities, IndexKey, User};
 use crate::shared::Shared;
@@ -166,7 +167,7 @@ impl Identities {
         name: &str,
         login: &str,
         groups: &BTreeSet<String>,
-        epoch: u64,
+        epoch: Epoch,
         now_ms: u64,
     ) -> Result<(), CommandError> {
         let groups_with_policies = self.groups_with_policies(groups);
@@ -216,7 +217,7 @@ impl Identities {
     }
 
     /// Creates an LDAP user unless it exists.
-    pub(super) fn ensure_ldap_user(&mut self, name: &str, epoch: u64, now_ms: u64) {
+    pub(super) fn ensure_ldap_user(&mut self, name: &str, epoch: Epoch, now_ms: u64) {
         let new = || User {
             credential: Credential {
                 access_key: name.to_owned(),

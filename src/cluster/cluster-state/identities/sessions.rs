@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use auth::{Owner, Session};
 use serde::{Deserialize, Serialize};
+use types::Epoch;
 
 use super::federated::matching_names;
 use super::{CommandError, Identities, IdentityChange};
@@ -69,14 +70,14 @@ impl RevocationTarget {
 
 /// Revocation epochs, by owner and session kind.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, Default)]
-pub(crate) struct KindRevocations(pub(crate) IndexedMap<BTreeMap<String, u64>>);
+pub(crate) struct KindRevocations(pub(crate) IndexedMap<BTreeMap<String, Epoch>>);
 
-impl IndexedRecord for BTreeMap<String, u64> {}
+impl IndexedRecord for BTreeMap<String, Epoch> {}
 
 impl Identities {
     /// Returns the epoch that a valid session of this owner and kind must carry, or `None` if the
     /// user does not exist.
-    pub fn sessions_since(&self, owner: &Owner, kind: Option<&str>) -> Option<u64> {
+    pub fn sessions_since(&self, owner: &Owner, kind: Option<&str>) -> Option<Epoch> {
         let owner_epoch = match owner {
             Owner::Root => self.sessions_since,
             Owner::User(name) => self.users.get(name)?.sessions_since,
@@ -85,7 +86,7 @@ impl Identities {
         Some(
             owner_epoch.max(
                 kind.and_then(|kind| self.kind_revocations.revoked_at(owner, kind))
-                    .unwrap_or(0),
+                    .unwrap_or_default(),
             ),
         )
     }
@@ -94,7 +95,7 @@ impl Identities {
     /// is reused.
     pub fn is_session_valid(&self, session: &Session) -> bool {
         let since = self.sessions_since(&session.owner, session.revoke_type.as_deref());
-        since == Some(session.generation)
+        since == Some(Epoch::from_u64(session.generation))
             && !self.kind_revocations.has_session(session)
             && !matches!(&session.owner, Owner::Federated(user, _)
                 if self.has_former_issuer(user, &session.claims))
@@ -102,7 +103,7 @@ impl Identities {
 
     /// Returns the revocations of users' sessions after `epoch`, and the epoch of the latest. The
     /// creation of a user counts as one, because it ends the sessions of a namesake.
-    pub fn revocations_after(&self, epoch: u64) -> (Vec<IdentityChange>, u64) {
+    pub fn revocations_after(&self, epoch: Epoch) -> (Vec<IdentityChange>, Epoch) {
         let mut all = Vec::new();
         for (name, user) in self
             .users
@@ -152,7 +153,7 @@ impl Identities {
         &mut self,
         target: &RevocationTarget,
         kind: &str,
-        epoch: u64,
+        epoch: Epoch,
     ) -> Result<(), CommandError> {
         if matches!(target, RevocationTarget::User(name) if !self.users.contains_key(name)) {
             return Err(CommandError::NoSuchUser);
@@ -185,7 +186,7 @@ impl Identities {
     pub(super) fn revoke_sessions(
         &mut self,
         user: Option<&str>,
-        epoch: u64,
+        epoch: Epoch,
     ) -> Result<(), CommandError> {
         match user {
             Some(name) => self.user_mut(name)?.sessions_since = epoch,
@@ -198,7 +199,7 @@ impl Identities {
         Ok(())
     }
 
-    pub(super) fn revoke_federated_sessions(&mut self, name: Option<&str>, epoch: u64) {
+    pub(super) fn revoke_federated_sessions(&mut self, name: Option<&str>, epoch: Epoch) {
         self.federated.revoke_sessions(name, epoch);
         let prefix = RevocationTarget::Federated(name.unwrap_or_default().to_owned()).key();
         let keys = self
@@ -214,7 +215,7 @@ impl Identities {
 }
 
 impl KindRevocations {
-    fn revoked_at(&self, owner: &Owner, kind: &str) -> Option<u64> {
+    fn revoked_at(&self, owner: &Owner, kind: &str) -> Option<Epoch> {
         let names = match owner {
             Owner::Root => vec![RevocationTarget::Root],
             Owner::User(name) => vec![RevocationTarget::User(name.clone())],
@@ -235,7 +236,7 @@ impl KindRevocations {
         // A revocation of all kinds matches too, but only counts if it is newer than the session.
         session.revoke_type.is_some() && {
             let entry = session_entry(&session.access_key, session.expires_ms);
-            self.revoked_at(&session.owner, &entry) > Some(session.generation)
+            self.revoked_at(&session.owner, &entry) > Some(Epoch::from_u64(session.generation))
         }
     }
 
@@ -280,7 +281,9 @@ mod tests {
                 access_key: session(number).access_key,
                 expires_ms: 1000,
             };
-            identities.apply(&change, 7, now_ms).unwrap();
+            identities
+                .apply(&change, Epoch::from_u64(7), now_ms)
+                .unwrap();
             assert!(!identities.is_session_valid(&session(number)));
         };
         for number in 0..SESSIONS_MAX {
@@ -303,7 +306,7 @@ mod tests {
         let mut identities = Identities::default();
         let kind = "k".repeat(REVOCATION_BYTES_MAX as usize / 10);
         for epoch in 1..20 {
-            let name = epoch.to_string();
+            let (name, epoch) = (epoch.to_string(), Epoch::from_u64(epoch));
             identities
                 .revoke_kind(&RevocationTarget::Federated(name.clone()), &kind, epoch)
                 .unwrap();
@@ -317,22 +320,29 @@ mod tests {
     fn revoked_kind_stays_revoked_and_other_kinds_stay_valid() {
         let ann = Owner::Federated("openid=ann".to_owned(), [].into());
         let since = |identities: &Identities| {
-            [None, Some("a"), Some("b")].map(|kind| identities.sessions_since(&ann, kind).unwrap())
+            [None, Some("a"), Some("b")]
+                .map(|kind| identities.sessions_since(&ann, kind).unwrap().as_u64())
         };
         let mut identities = Identities::default();
         let target = RevocationTarget::Federated("ann".to_owned());
         assert_eq!(
-            identities.revoke_kind(&RevocationTarget::User("ann".to_owned()), "a", 1),
+            identities.revoke_kind(
+                &RevocationTarget::User("ann".to_owned()),
+                "a",
+                Epoch::from_u64(1)
+            ),
             Err(CommandError::NoSuchUser)
         );
         identities
-            .revoke_kind(&RevocationTarget::Root, "b", 1)
+            .revoke_kind(&RevocationTarget::Root, "b", Epoch::from_u64(1))
             .unwrap();
-        identities.revoke_kind(&target, "a", 2).unwrap();
+        identities
+            .revoke_kind(&target, "a", Epoch::from_u64(2))
+            .unwrap();
         assert_eq!(since(&identities), [0, 2, 0]);
         (0..KINDS_MAX).for_each(|number| {
             identities
-                .revoke_kind(&target, &number.to_string(), 3)
+                .revoke_kind(&target, &number.to_string(), Epoch::from_u64(3))
                 .unwrap()
         });
         assert_eq!(
@@ -340,7 +350,7 @@ mod tests {
             [0, 3, 3],
             "exceeding the limit must revoke all kinds"
         );
-        identities.revoke_federated_sessions(None, 4);
+        identities.revoke_federated_sessions(None, Epoch::from_u64(4));
         assert_eq!(
             (since(&identities), identities.kind_revocations.0.len()),
             ([4; 3], 1)

@@ -1,5 +1,6 @@
 use proptest::collection::{btree_set, vec};
 use proptest::prelude::*;
+use types::Epoch;
 
 use super::*;
 
@@ -37,7 +38,7 @@ fn user(name: &str) -> PolicyTarget {
     PolicyTarget::User(name.to_owned())
 }
 
-fn set_key(name: &str, owner: Option<&str>, replaces: Option<u64>) -> IdentityChange {
+fn set_key(name: &str, owner: Option<&str>, replaces: Option<Epoch>) -> IdentityChange {
     let key = Box::new(ServiceAccount {
         credential: credential(name),
         owner: owner.map(str::to_owned),
@@ -47,7 +48,7 @@ fn set_key(name: &str, owner: Option<&str>, replaces: Option<u64>) -> IdentityCh
         name: String::new(),
         description: String::new(),
         federated: None,
-        revision: 0,
+        revision: Epoch::ZERO,
     });
     IdentityChange::SetServiceAccount { key, replaces }
 }
@@ -117,7 +118,7 @@ proptest! {
         let mut identities = Identities::default();
         for (epoch, change) in (1..).zip(&history) {
             let before = identities.clone();
-            if identities.apply(change, epoch, epoch).is_err() {
+            if identities.apply(change, Epoch::from_u64(epoch), epoch).is_err() {
                 prop_assert_eq!(&identities, &before, "a rejected change must have no effect");
             }
             let users = identities.users.values().flat_map(|user| &user.policies);
@@ -143,7 +144,7 @@ proptest! {
 #[test]
 fn user_inherits_policies_of_enabled_groups() {
     let mut identities = Identities::default();
-    let mut apply = |change| identities.apply(&change, 1, 1);
+    let mut apply = |change| identities.apply(&change, Epoch::from_u64(1), 1);
     let users = || BTreeSet::from(["eve".to_owned()]);
     let group = || "staff".to_owned();
     let join = |users| IdentityChange::AddGroupMembers {
@@ -171,7 +172,7 @@ fn user_inherits_policies_of_enabled_groups() {
         name: group(),
         enabled: false,
     };
-    identities.apply(&disable, 2, 2).unwrap();
+    identities.apply(&disable, Epoch::from_u64(2), 2).unwrap();
     assert_eq!(policies(&identities), ["readonly"]);
 }
 
@@ -183,12 +184,12 @@ fn ldap_user_inherits_policies_of_ldap_groups() {
     let both = BTreeSet::from([staff.to_owned(), "cn=others,o=a".to_owned()]);
     let assign_to_group = |mode| assign(PolicyTarget::Group(staff.to_owned()), mode, &["readonly"]);
     identities
-        .apply(&assign_to_group(AssignMode::Attach), 1, 1)
+        .apply(&assign_to_group(AssignMode::Attach), Epoch::from_u64(1), 1)
         .unwrap();
     assert_eq!(identities.ldap_policies(ann, &both), ["readonly"].into());
     assert!(!identities.is_ldap_user_current(ann, "a", &both));
     identities
-        .apply(&sync_ldap_user(ann, both.clone()), 2, 1)
+        .apply(&sync_ldap_user(ann, both.clone()), Epoch::from_u64(2), 1)
         .unwrap();
     assert!(identities.is_ldap_user_current(ann, "a", &both));
     let user = identities.users.get(ann).unwrap();
@@ -199,7 +200,7 @@ fn ldap_user_inherits_policies_of_ldap_groups() {
         "groups without policies must not be stored"
     );
     identities
-        .apply(&assign_to_group(AssignMode::Detach), 3, 1)
+        .apply(&assign_to_group(AssignMode::Detach), Epoch::from_u64(3), 1)
         .unwrap();
     assert!(
         identities.groups.iter().count() == 0
@@ -207,7 +208,7 @@ fn ldap_user_inherits_policies_of_ldap_groups() {
     );
     let unknown = assign(self::user("uid=bob,o=a"), AssignMode::Detach, &["readonly"]);
     assert_eq!(
-        identities.apply(&unknown, 4, 1),
+        identities.apply(&unknown, Epoch::from_u64(4), 1),
         Err(CommandError::NoSuchUser)
     );
 }
@@ -218,21 +219,37 @@ fn service_account_checks_revision_and_is_removed_with_owner() {
     let mut apply = |epoch, change: &IdentityChange| identities.apply(change, epoch, 1);
     let eve_key = set_key("key", Some("eve"), None);
     let root_key = set_key("other", None, None);
-    assert_eq!(apply(1, &eve_key), Err(CommandError::NoSuchUser));
-    apply(2, &set_user("eve")).unwrap();
-    apply(3, &eve_key).unwrap();
-    apply(4, &root_key).unwrap();
-    assert_eq!(apply(5, &eve_key), Err(CommandError::NameTaken));
-    assert_eq!(apply(6, &set_user("key")), Err(CommandError::NameTaken));
     assert_eq!(
-        apply(7, &set_key("eve", None, None)),
+        apply(Epoch::from_u64(1), &eve_key),
+        Err(CommandError::NoSuchUser)
+    );
+    apply(Epoch::from_u64(2), &set_user("eve")).unwrap();
+    apply(Epoch::from_u64(3), &eve_key).unwrap();
+    apply(Epoch::from_u64(4), &root_key).unwrap();
+    assert_eq!(
+        apply(Epoch::from_u64(5), &eve_key),
         Err(CommandError::NameTaken)
     );
-    let again = set_key("key", Some("eve"), Some(3));
-    apply(8, &again).unwrap();
-    assert_eq!(apply(9, &again), Err(CommandError::Conflict));
+    assert_eq!(
+        apply(Epoch::from_u64(6), &set_user("key")),
+        Err(CommandError::NameTaken)
+    );
+    assert_eq!(
+        apply(Epoch::from_u64(7), &set_key("eve", None, None)),
+        Err(CommandError::NameTaken)
+    );
+    let again = set_key("key", Some("eve"), Some(Epoch::from_u64(3)));
+    apply(Epoch::from_u64(8), &again).unwrap();
+    assert_eq!(
+        apply(Epoch::from_u64(9), &again),
+        Err(CommandError::Conflict)
+    );
     let name = || "eve".to_owned();
-    apply(10, &IdentityChange::RemoveUser { name: name() }).unwrap();
+    apply(
+        Epoch::from_u64(10),
+        &IdentityChange::RemoveUser { name: name() },
+    )
+    .unwrap();
     assert_eq!(
         identities.service_accounts.keys().collect::<Vec<_>>(),
         ["other"]
@@ -242,7 +259,7 @@ fn service_account_checks_revision_and_is_removed_with_owner() {
 #[test]
 fn updating_user_keeps_policies() {
     let mut identities = Identities::default();
-    let mut apply = |change| identities.apply(&change, 1, 1);
+    let mut apply = |change| identities.apply(&change, Epoch::from_u64(1), 1);
     apply(set_user("eve")).unwrap();
     let attach = || assign(user("eve"), AssignMode::Attach, &["readonly"]);
     apply(attach()).unwrap();

@@ -2,6 +2,7 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use auth::Owner;
+use types::Epoch;
 
 use super::*;
 use crate::{
@@ -95,11 +96,11 @@ fn key(number: u64, owner: &str, policy: &str) -> ServiceAccount {
         name: String::new(),
         description: String::new(),
         federated: None,
-        revision: 0,
+        revision: Epoch::ZERO,
     }
 }
 
-fn set_key(key: ServiceAccount, replaces: Option<u64>) -> Command {
+fn set_key(key: ServiceAccount, replaces: Option<Epoch>) -> Command {
     let key = Box::new(key);
     identity(IdentityChange::SetServiceAccount { key, replaces })
 }
@@ -185,7 +186,10 @@ fn access_keys_are_limited_per_owner_but_not_for_administrators() {
     assert_eq!(filled, (2, Limit::UserAccessKeySize));
     cluster.apply(ADMIN, add_key(999, "eve", "")).unwrap();
     assert_eq!(cluster.state.highest_use(Limit::UserAccessKeys), 4);
-    let narrowed = set_key(key(999, "eve", "a longer policy"), Some(cluster.index));
+    let narrowed = set_key(
+        key(999, "eve", "a longer policy"),
+        Some(Epoch::from_u64(cluster.index)),
+    );
     cluster.apply(tenant("eve"), narrowed).unwrap();
     let name = "eve".to_owned();
     cluster
@@ -269,7 +273,10 @@ fn large_tenants_cannot_use_up_the_headroom_of_small_ones() {
     });
     for (name, command) in [
         ("ann", bucket_policy("ann", Some(deny(20_000)))),
-        ("ann", set_key(key(1, "ann", "narrower"), Some(entry))),
+        (
+            "ann",
+            set_key(key(1, "ann", "narrower"), Some(Epoch::from_u64(entry))),
+        ),
         ("uid=bob,dc=example", first_login),
     ] {
         cluster.apply(tenant(name), command).unwrap();

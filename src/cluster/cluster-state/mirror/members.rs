@@ -13,6 +13,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use drive::{Drive, Identity, MetaWrite, Status};
 use futures_util::future::BoxFuture;
+use types::DriveNumber;
 
 use super::catch_up::{INCOMPLETE_KEY, encrypted_write};
 use super::{Mirror, PREFIX, RecordChange, SEQUENCE_GAP, record_key, scan_all, scan_within};
@@ -26,7 +27,7 @@ type Drives = Vec<Arc<dyn Drive>>;
 /// The numbers of the drives that store a node's copy of the cluster state. Until they are first
 /// recorded, all of its drives are members.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct MirrorMembers(Option<BTreeSet<u16>>);
+pub struct MirrorMembers(Option<BTreeSet<DriveNumber>>);
 
 impl MirrorMembers {
     /// Reads the newest record on a node's drives.

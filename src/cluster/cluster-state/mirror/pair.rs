@@ -11,6 +11,7 @@ use std::time::Duration;
 use drive::{Drive, Status};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
+use types::DriveNumber;
 
 use super::{Mirror, PREFIX, PeerFallback, RawRecord, RecordChange, record_key, scan_all};
 use crate::error::Error;
@@ -27,7 +28,7 @@ struct History {
     /// Generation of the last forced recovery, which supersedes all earlier histories.
     generation: u64,
     /// Exclusions plus readmissions of each drive: odd while it is excluded.
-    changes: BTreeMap<u16, u64>,
+    changes: BTreeMap<DriveNumber, u64>,
 }
 
 impl History {
@@ -37,16 +38,16 @@ impl History {
         serde_json::from_slice(&cipher.decrypt(&key, record)?.1).ok()
     }
 
-    fn count(&self, drive: u16) -> u64 {
+    fn count(&self, drive: DriveNumber) -> u64 {
         self.changes.get(&drive).copied().unwrap_or(0)
     }
 
-    fn excludes(&self, drive: u16) -> bool {
+    fn excludes(&self, drive: DriveNumber) -> bool {
         self.count(drive) % 2 == 1
     }
 
     fn covers(&self, other: &Self) -> bool {
-        let is_covered = |(drive, count): (&u16, &u64)| self.count(*drive) >= *count;
+        let is_covered = |(drive, count): (&DriveNumber, &u64)| self.count(*drive) >= *count;
         if self.generation == other.generation {
             other.changes.iter().all(is_covered)
         } else {
@@ -265,7 +266,7 @@ mod tests {
 
         fn attach(&self, online: &[u16]) -> Vec<Arc<dyn Drive>> {
             for drive in &self.0 {
-                if online.contains(&drive.identity().number) {
+                if online.contains(&drive.identity().number.as_u16()) {
                     drive.clear_fault(Fault::Offline);
                 } else {
                     drive.inject_fault(Fault::Offline);

@@ -24,6 +24,7 @@ use drive::{Fault, MemoryDrive};
 use futures_util::future::join_all;
 use net::{Cluster, create};
 use tokio::time::{Instant, sleep, timeout};
+use types::{DriveNumber, NodeId, Slot};
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -230,9 +231,9 @@ async fn barrier_makes_changes_of_other_nodes_visible() {
 async fn state_survives_crash_of_all_nodes() {
     let cluster = Cluster::bootstrap(3).await;
     cluster.node(2).propose(create("one")).await.unwrap();
-    let slots = vec![1, 2];
+    let slots = vec![Slot::new(1), Slot::new(2)];
     let grants = vec![LeaseGrant {
-        node: 2,
+        node: NodeId::new(2),
         incarnation: 9,
         slots,
     }];
@@ -251,8 +252,11 @@ async fn state_survives_crash_of_all_nodes() {
         handle.wait_ready(TIMEOUT).await.unwrap();
         let view = handle.view();
         assert!(view.buckets.contains_key("one"));
-        assert_eq!(view.leases[2].epoch(), epoch.clone().unwrap());
-        assert_eq!((view.leases[1].node, view.leases[3].node), (2, 0));
+        assert_eq!(view.leases[2].grant_epoch, epoch.clone().unwrap());
+        assert_eq!(
+            (view.leases[1].node, view.leases[3].node),
+            (NodeId::new(2), NodeId::NONE)
+        );
     }
     cluster.node(1).propose(create("two")).await.unwrap();
 }
@@ -388,13 +392,13 @@ async fn learners_replace_offline_voters_until_they_return() {
     let bootstrap = Command::Bootstrap {
         deployment: String::new(),
         drives: vec![PositionedDrive {
-            number: 0,
+            number: DriveNumber::new(0),
             drive: String::new(),
         }],
         layout: Box::default(),
     };
     cluster.node(9).propose(bootstrap).await.unwrap();
-    let voters = || Vec::from_iter(cluster.node(9).voters());
+    let voters = || Vec::from_iter(cluster.node(9).voters().into_iter().map(NodeId::as_u64));
     cluster.crash(1).await;
     cluster.crash(2).await;
     sleep(Duration::from_secs(30)).await;
@@ -456,8 +460,11 @@ async fn half_of_the_drives_yield_the_last_change_unless_one_was_emptied() {
     let drives = memory_drives
         .iter()
         .map(|memory_drive| Arc::new(memory_drive.clone()) as _);
-    let config =
-        ClusterStateConfig::single_node(drives.collect(), ClusterSecret::generate().unwrap(), 1);
+    let config = ClusterStateConfig::single_node(
+        drives.collect(),
+        ClusterSecret::generate().unwrap(),
+        NodeId::new(1),
+    );
     let handle = ClusterState::open(config.clone()).await.unwrap();
     handle.wait_ready(TIMEOUT).await.unwrap();
     let root = Credential::random().unwrap();

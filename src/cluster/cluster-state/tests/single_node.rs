@@ -11,7 +11,7 @@ use cluster_state::{
 };
 use drive::{Drive, Fault, MemoryDrive};
 use tokio::time::timeout;
-use types::Epoch;
+use types::{Epoch, NodeId};
 
 fn new_drives(count: u8) -> Vec<Arc<MemoryDrive>> {
     let drive = |drive_index| Arc::new(MemoryDrive::at(drive_index));
@@ -29,7 +29,7 @@ async fn open(
     let handle = ClusterState::open(ClusterStateConfig::single_node(
         dyn_drives,
         secret.clone(),
-        1,
+        NodeId::new(1),
     ))
     .await?;
     handle.wait_ready(Duration::from_secs(10)).await?;
@@ -77,7 +77,7 @@ async fn committed_changes_survive_power_loss() {
         before
             .buckets
             .values()
-            .all(|bucket| bucket.created_epoch().as_u64() < later.as_u64())
+            .all(|bucket| bucket.created_epoch() < later)
     );
 }
 
@@ -246,7 +246,7 @@ async fn backup_is_restored_over_unreadable_state() {
     let secret = ClusterSecret::generate().unwrap();
     let handle = open(&drives, &secret).await.unwrap();
     let grant = Command::GrantAllSlots {
-        node: 1,
+        node: NodeId::new(1),
         incarnation: 7,
     };
     handle.propose(grant).await.unwrap();
@@ -265,7 +265,10 @@ async fn backup_is_restored_over_unreadable_state() {
         let other = LocalRaftState::clear(as_dyn_drives(&drives), &unknown.into())
             .await
             .unwrap();
-        other.force_new_cluster(1, backup.clone(), 0).await.unwrap();
+        other
+            .force_new_cluster(NodeId::new(1), backup.clone(), 0)
+            .await
+            .unwrap();
         let result = LocalRaftState::read(as_dyn_drives(&drives), &StateCipher::new(&secret)).await;
         assert!(matches!(result, Err(Error::WrongSecret)));
 
@@ -273,7 +276,10 @@ async fn backup_is_restored_over_unreadable_state() {
             .await
             .unwrap();
         let state = backup.clone().merge_for_restore(&local.state());
-        let generation = local.force_new_cluster(1, state, used).await.unwrap();
+        let generation = local
+            .force_new_cluster(NodeId::new(1), state, used)
+            .await
+            .unwrap();
         assert!(generation > used, "round {round}");
         used = generation;
         drives.iter().for_each(|drive| drive.crash());
@@ -308,7 +314,10 @@ async fn restore_keeps_buckets_created_after_backup() {
         .await
         .unwrap();
     let state = backup.merge_for_restore(&local.state());
-    local.force_new_cluster(1, state, 0).await.unwrap();
+    local
+        .force_new_cluster(NodeId::new(1), state, 0)
+        .await
+        .unwrap();
     let handle = open(&drives, &secret).await.unwrap();
     let view = handle.view();
     assert_eq!(
@@ -317,7 +326,7 @@ async fn restore_keeps_buckets_created_after_backup() {
     );
     assert!(view.buckets.contains_key("first") && view.generation == 1);
     // Sessions revoked after the backup must stay revoked.
-    let restore_epoch = Epoch::new(view.generation, 0).as_u64();
+    let restore_epoch = Epoch::new(view.generation, 0);
     for owner in [
         Owner::Root,
         Owner::Federated("openid=ann".to_owned(), BTreeSet::new()),

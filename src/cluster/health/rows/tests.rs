@@ -1,6 +1,7 @@
 use std::sync::Arc;
 
 use layout::{Arrival, ArrivalPhase, DriveRole, Previous};
+use types::{DriveNumber, Epoch, NamespaceId, NodeId, Slot};
 
 use super::*;
 use crate::{Cluster, Health, assess};
@@ -11,15 +12,15 @@ fn rows_of(layout: &Layout) -> LayoutRows {
 
 /// Returns two sets of four nodes with one drive each, and a spare drive. Slot 0 is on `first_row`.
 fn layout_with(first_row: [u16; 4]) -> Layout {
-    let mut layout = Layout::new(4, 2, 0..8);
+    let mut layout = Layout::new(4, 2, (0..8).map(NodeId::new));
     layout.drives.push(layout.drives[7].clone());
-    layout.rows[0].drives = first_row.into();
+    layout.rows[0].drives = first_row.map(DriveNumber::new).into();
     layout
 }
 
 fn health(layout: &Layout, offline: &[u16]) -> Health {
     let cluster = Cluster::healthy(Arc::new(rows_of(layout)));
-    assess(&cluster.without_drives(|drive| offline.contains(&drive)))
+    assess(&cluster.without_drives(|drive| offline.contains(&drive.as_u16())))
 }
 
 /// Returns the number, online drives and rebuilding drives of each set.
@@ -53,11 +54,11 @@ fn arriving_position_counts_by_its_phase() {
         (ArrivalPhase::Rebuilding, 4, 1),
     ] {
         let mut layout = layout_with([8, 1, 2, 3]);
-        let sources = [(0, false)].into();
+        let sources = [(DriveNumber::new(0), false)].into();
         layout.rows[0].arrivals.insert(
             0,
             Arrival {
-                since: 1,
+                since: Epoch::new(0, 1),
                 phase,
                 sources,
             },
@@ -73,33 +74,33 @@ fn drive_is_drained_only_without_positions() {
     layout.drives[0].role = DriveRole::Draining;
     layout.drives[8].role = DriveRole::Draining;
     let rows = rows_of(&layout);
-    assert!(rows.holds_data(0) && !rows.is_drained(0));
-    assert!(!rows.holds_data(8) && rows.is_drained(8));
+    assert!(rows.holds_data(DriveNumber::new(0)) && !rows.is_drained(DriveNumber::new(0)));
+    assert!(!rows.holds_data(DriveNumber::new(8)) && rows.is_drained(DriveNumber::new(8)));
 }
 
 #[test]
 fn change_of_width_counts_the_rows_that_may_have_keys() {
     // From mirrors on drives 4 to 7, to one row on drives 0 to 3.
     let mut layout = Layout {
-        namespace: 1,
-        rows: Layout::new(4, 2, 0..4).rows,
-        ..Layout::new(4, 2, 0..8)
+        namespace: NamespaceId::new(1),
+        rows: Layout::new(4, 2, (0..4).map(NodeId::new)).rows,
+        ..Layout::new(4, 2, (0..8).map(NodeId::new))
     };
-    let mut old = Layout::new(2, 1, 0..4).rows;
+    let mut old = Layout::new(2, 1, (0..4).map(NodeId::new)).rows;
     old.iter_mut()
         .flat_map(|row| &mut row.drives)
-        .for_each(|drive| *drive += 4);
+        .for_each(|drive| *drive = DriveNumber::new(drive.as_u16() + 4));
     let mut is_readable = |is_started, remaining: &[u16], offline: &[u16]| {
         layout.previous = Some(Previous {
             width: 2,
             parity: 1,
             rows: old.clone(),
             is_started,
-            remaining: remaining.iter().copied().collect(),
+            remaining: remaining.iter().copied().map(Slot::new).collect(),
             ..Previous::default()
         });
         let rows = rows_of(&layout);
-        assert!(rows.holds_data(0) && rows.holds_data(4));
+        assert!(rows.holds_data(DriveNumber::new(0)) && rows.holds_data(DriveNumber::new(4)));
         assert_eq!(Vec::from_iter(rows.space_by_row(|_| Some(100))), [(100, 4)]);
         health(&layout, offline).is_readable
     };
@@ -114,14 +115,14 @@ fn change_of_width_counts_the_rows_that_may_have_keys() {
 fn space_follows_the_positions_of_each_drive() {
     let space = |layout: &Layout, sizes: [u64; 3]| -> u64 {
         let rows = rows_of(layout);
-        let space = rows.space_by_row(|drive| Some(sizes[usize::from(drive)]));
+        let space = rows.space_by_row(|drive| Some(sizes[drive.index()]));
         space.map(|(bytes, _)| bytes).sum()
     };
-    let mut layout = Layout::new(2, 1, 0..2);
+    let mut layout = Layout::new(2, 1, (0..2).map(NodeId::new));
     layout.drives.push(layout.drives[1].clone());
     assert_eq!(space(&layout, [200, 100, 100]), 100);
     layout.rows[..512]
         .iter_mut()
-        .for_each(|row| row.drives[1] = 2);
+        .for_each(|row| row.drives[1] = DriveNumber::new(2));
     assert_eq!(space(&layout, [200, 100, 100]), 200);
 }

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 use drive::{Drive, Identity, MemoryDrive, RecordsRequest, StageRequest, Status};
 use tokio::time::Instant;
-use types::{DataId, Slot};
+use types::{DataId, DriveNumber, Slot};
 
 use super::group_size;
 use crate::drive_tests::{identity, records_request};
@@ -20,7 +20,8 @@ const BUSY_CONNECTIONS: usize = 1 + 3 * 4;
 
 fn attach_drive(node: &TestNode) {
     let drive = MemoryDrive::new(identity(2), 0);
-    node.server.attach_drive(0, Arc::new(drive));
+    node.server
+        .attach_drive(DriveNumber::new(0), Arc::new(drive));
 }
 
 async fn start() -> (TestNode, Arc<Peers>, Arc<RemoteDrive>) {
@@ -136,7 +137,7 @@ async fn each_drive_has_one_session_and_drives_take_turns() {
     let (_node, peers, drive) = start().await;
     let session = |number| {
         let expected = Identity {
-            number,
+            number: DriveNumber::new(number),
             ..identity(0)
         };
         peers.drive(NODE_2, expected).inner.session()

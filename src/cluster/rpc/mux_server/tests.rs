@@ -5,8 +5,8 @@ use std::sync::Arc;
 use drive::{Identity, MemoryDrive, Record, RecordKey, VersionSelector};
 use prost::Message;
 use types::{
-    BucketId, DataId, DataLocation, DeploymentId, DriveId, Epoch, Etag, Geometry, ObjectKey,
-    RecordHeader, RecordKind, SequenceNumber, StorageClass, Timestamp, VersionId,
+    BucketId, DataId, DataLocation, DeploymentId, DriveId, DriveNumber, Epoch, Etag, Geometry,
+    ObjectKey, RecordHeader, RecordKind, SequenceNumber, StorageClass, Timestamp, VersionId,
 };
 
 use super::{NodeService, Op, Outcome, RpcServer, codec, handle_request};
@@ -69,7 +69,7 @@ fn valid_requests() -> [Op; 4] {
             complete: 1,
         }],
         floors: fence.into_iter().collect(),
-        peers: codec::encode_peers(&[(1, 1)]),
+        peers: codec::encode_peers(&[(DriveNumber::new(1), 1)]),
     });
     [
         Op::Commit(Box::new(proto::CommitRequest {
@@ -108,7 +108,7 @@ async fn corrupt_requests_do_not_panic() {
     let identity = Identity {
         deployment: DeploymentId::from_bytes([1; 16]),
         drive: DriveId::from_bytes(DRIVE),
-        number: 0,
+        number: DriveNumber::new(0),
     };
     let service = NodeService {
         server: RpcServer::new(NODE_2),
@@ -122,9 +122,10 @@ async fn corrupt_requests_do_not_panic() {
         }
         .encode_to_vec();
         for offset in 0..encoded.len() {
-            service
-                .server
-                .attach_drive(0, Arc::new(MemoryDrive::new(identity.clone(), 0)));
+            service.server.attach_drive(
+                DriveNumber::new(0),
+                Arc::new(MemoryDrive::new(identity.clone(), 0)),
+            );
             for mask in 0..=u8::MAX {
                 let mut bytes = encoded.clone();
                 bytes[offset] ^= mask;

@@ -9,6 +9,7 @@ use admin_types::standby::SiteStatus;
 use health::{NodeRisk, Uncertainty};
 use node_drives::sharing::SharedDisk;
 use server_node::node_facts::NodeFacts;
+use types::DriveNumber;
 
 /// The observations of a deployment at one time. Nodes are named by their address.
 #[derive(Default)]
@@ -28,7 +29,7 @@ pub(crate) struct Facts {
     pub(crate) unreported_nodes: BTreeSet<String>,
     pub(crate) spare_drives: Vec<String>,
     /// The drives of the live nodes.
-    pub(crate) drives: BTreeMap<u16, DriveFacts>,
+    pub(crate) drives: BTreeMap<DriveNumber, DriveFacts>,
     pub(crate) shared_disks: Vec<SharedDisk>,
     pub(crate) shared_metadata_disks: Vec<SharedDisk>,
     /// The `STANDARD` parity. During a change of width, the lower one.

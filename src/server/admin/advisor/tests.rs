@@ -4,6 +4,7 @@ use admin_types::advisor::Severity;
 use admin_types::standby::{PeerSite, SiteStatus};
 use node_drives::sharing::SharedDisk;
 use server_node::node_facts::JobFacts;
+use types::DriveNumber;
 
 use super::facts::DriveFacts;
 use super::*;
@@ -40,7 +41,7 @@ fn healthy() -> Facts {
     Facts {
         is_cluster: true,
         nodes: [("a".into(), node.clone()), ("b".into(), node)].into(),
-        drives: [(0, drive)].into(),
+        drives: [(DriveNumber::new(0), drive)].into(),
         parity: 2,
         public_buckets: Some(Vec::new()),
         sites: Some(SiteStatus {
@@ -59,7 +60,7 @@ impl Facts {
     }
 
     fn drive(&mut self) -> &mut DriveFacts {
-        self.drives.get_mut(&0).unwrap()
+        self.drives.get_mut(&DriveNumber::new(0)).unwrap()
     }
 
     fn target(&mut self) -> &mut TargetStatus {
@@ -82,7 +83,7 @@ impl Facts {
 
     fn share_disk(&mut self, drives: u8) {
         let shards = drives.into();
-        let drives = (0..drives).map(u16::from).collect();
+        let drives = DriveNumber::all().take(drives.into()).collect();
         self.shared_disks.push(SharedDisk {
             name: "sda".into(),
             shards,

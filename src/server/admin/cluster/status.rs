@@ -12,7 +12,7 @@ use node_drives::status::drive_report;
 use node_join::ServingStatus;
 use placement::StorageClasses;
 use server_node::bucket_usage::UsageSnapshot;
-use types::NodeId;
+use types::{DriveNumber, NodeId};
 
 use crate::cluster::ClusterAdmin;
 
@@ -77,7 +77,7 @@ impl ClusterAdmin {
                 version: release::VERSION.to_owned(),
                 ready: true,
                 uptime_s: self.started.elapsed().as_secs(),
-                live_nodes: BTreeSet::from([topology.node_id.as_u64()]),
+                live_nodes: BTreeSet::from([topology.node_id]),
                 drives: topology
                     .local_handles()
                     .map(|handle| drive_report(handle))
@@ -149,7 +149,7 @@ impl ClusterAdmin {
         handle: &DriveHandle,
         view: &State,
         reports: &[NodeDriveStatus],
-        shares: &BTreeMap<u16, SpaceShare>,
+        shares: &BTreeMap<DriveNumber, SpaceShare>,
     ) -> Drive {
         let number = handle.number();
         let (set, index) = view.layout.address_of(number);

@@ -14,6 +14,7 @@ use cluster_state::{Command, Credential, IdentityChange, IndexKey, ServiceAccoun
 use iam::RequestContext;
 use s3_types::{ErrorCode, S3Error, parse_iso8601};
 use serde_json::{Value, json};
+use types::Epoch;
 
 use crate::context::{AdminContext, delegation};
 use crate::handler::Handler;
@@ -104,7 +105,7 @@ pub(crate) fn new_account(credential: Credential, owner: Option<String>) -> Serv
         name: String::new(),
         description: String::new(),
         federated: None,
-        revision: 0,
+        revision: Epoch::ZERO,
     }
 }
 
@@ -316,7 +317,7 @@ impl Handler for routes::UpdateServiceAccount {
 
 async fn set(
     key: ServiceAccount,
-    replaces: Option<u64>,
+    replaces: Option<Epoch>,
     ctx: &AdminContext,
 ) -> Result<(), S3Error> {
     let link_bucket = key.link_bucket();

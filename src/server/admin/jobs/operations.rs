@@ -11,7 +11,7 @@ use cluster_state::{CaPhase, CaVersion};
 use futures_util::future::{BoxFuture, join3};
 use rollout::{Goal, Phase, Rollout, Status};
 use tokio::time::timeout;
-use types::{NodeId, Slot};
+use types::{Epoch, NamespaceId, Slot};
 
 use super::PEER_TIMEOUT;
 use crate::context::AdminContext;
@@ -69,8 +69,8 @@ fn may_call(route: &Route, ctx: &AdminContext) -> bool {
 fn find_plan(ctx: &AdminContext) -> Option<Operation> {
     let layout = &ctx.state.layout;
     // A cancellation resets the start time.
-    let has_new_width = layout.namespace > 0 && layout.progress.started_ms > 0;
-    (layout.plan_revision > 0 && may_call(routes::GetLayoutStatus::ROUTE, ctx))
+    let has_new_width = layout.namespace > NamespaceId::ZERO && layout.progress.started_ms > 0;
+    (layout.plan_revision > Epoch::ZERO && may_call(routes::GetLayoutStatus::ROUTE, ctx))
         .then(|| describe_plan(&local_status(&ctx.admin, ctx), has_new_width))
         .flatten()
 }
@@ -82,7 +82,7 @@ async fn find_rollout(ctx: &AdminContext) -> Option<Operation> {
     let is_unfinished = rollouts.unfinished().is_some();
     let mut operation = describe_rollout(rollout, is_unfinished);
     if let Goal::Drain(node) = rollout.goal {
-        operation.node = ctx.admin.address(NodeId::new(node));
+        operation.node = ctx.admin.address(node);
     }
     if is_unfinished {
         operation.detail = ctx.admin.updater.explain(rollouts).await;
@@ -282,6 +282,7 @@ mod tests {
     use admin_types::layout::WidthChange;
     use admin_types::secret::NodeSecret;
     use rollout::{Gates, Participant};
+    use types::NodeId;
 
     use super::*;
 
@@ -347,7 +348,11 @@ mod tests {
                 status,
                 is_staged: true,
                 halt_reason: None,
-                nodes: [(1, participant(Phase::Done)), (2, participant(phase))].into(),
+                nodes: [
+                    (NodeId::new(1), participant(Phase::Done)),
+                    (NodeId::new(2), participant(phase)),
+                ]
+                .into(),
             };
             assert_eq!(summary(describe_rollout(&rollout, is_unfinished)), expected);
         }

@@ -18,6 +18,7 @@ use node_drives::sharing::space_shares;
 use s3_types::S3Error;
 use server_node::layout_planning::{apply_edits, run_planner};
 use server_node::registry_admin::is_group_drained;
+use types::{DriveNumber, Epoch};
 
 use super::plans::{describe_error, is_plan_for_drain, unfinished_drains};
 use super::width::WidthPlanner;
@@ -167,7 +168,9 @@ impl Handler for routes::GetRebalanceStatus {
         let is_running = layout.previous.is_some() || layout.pending_moves() > 0 && !has_no_plan;
         let status = if is_running {
             "Started"
-        } else if has_no_plan && layout.plan_revision > 0 || groups.iter().any(is_unfilled) {
+        } else if has_no_plan && layout.plan_revision > Epoch::ZERO
+            || groups.iter().any(is_unfilled)
+        {
             "Stopped"
         } else {
             "Completed"
@@ -235,7 +238,7 @@ fn find<'a>(name: &str, admin: &'a ClusterAdmin) -> Result<(u16, &'a DriveGroup)
     found.ok_or_else(|| invalid_argument("There is no such pool."))
 }
 
-fn find_drives(names: &str, admin: &ClusterAdmin) -> Result<BTreeSet<u16>, S3Error> {
+fn find_drives(names: &str, admin: &ClusterAdmin) -> Result<BTreeSet<DriveNumber>, S3Error> {
     let mut drives = BTreeSet::new();
     for name in names.split(',') {
         drives.extend(&find(name, admin)?.1.drives);
@@ -243,8 +246,13 @@ fn find_drives(names: &str, admin: &ClusterAdmin) -> Result<BTreeSet<u16>, S3Err
     Ok(drives)
 }
 
-fn with_role(drives: &BTreeSet<u16>, role: DriveRole, layout: &Layout) -> BTreeSet<u16> {
-    let has_role = |drive: &u16| layout.drive(*drive).is_some_and(|entry| entry.role == role);
+fn with_role(
+    drives: &BTreeSet<DriveNumber>,
+    role: DriveRole,
+    layout: &Layout,
+) -> BTreeSet<DriveNumber> {
+    let has_role =
+        |drive: &DriveNumber| layout.drive(*drive).is_some_and(|entry| entry.role == role);
     drives.iter().copied().filter(has_role).collect()
 }
 

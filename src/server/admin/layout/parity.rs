@@ -131,7 +131,7 @@ fn estimate_growth(layout: &Layout, facts: &Facts, bytes: u64) -> (u64, bool) {
     let mut needed = vec![0; facts.drives.len()];
     for (row, stored) in layout.rows.iter().zip(&facts.shard_bytes) {
         for drive in &row.drives {
-            needed[usize::from(*drive)] += scale(*stored, after, before);
+            needed[drive.index()] += scale(*stored, after, before);
         }
     }
     let mut drives = facts.drives.iter().zip(needed);
@@ -143,7 +143,7 @@ fn estimate_growth(layout: &Layout, facts: &Facts, bytes: u64) -> (u64, bool) {
 #[cfg(test)]
 mod tests {
     use layout::DriveFacts;
-    use types::Geometry;
+    use types::{Geometry, NodeId};
 
     use super::*;
 
@@ -163,7 +163,11 @@ mod tests {
                 record_bytes: 0,
                 now_ms: 0,
             };
-            estimate_growth(&Layout::new(4, 1, [1; 4]), &facts, 300 << 10)
+            estimate_growth(
+                &Layout::new(4, 1, [1; 4].map(NodeId::new)),
+                &facts,
+                300 << 10,
+            )
         };
         assert_eq!(estimate(2, 150), (200 << 10, true));
         assert_eq!(estimate(2, 149), (200 << 10, false));

@@ -9,6 +9,7 @@ use layout::{
     ArrivalPhase, DriveRole, Edits, Facts, Labels, Layout, Preview, PreviewError, Progress, Summary,
 };
 use placement::PlanError;
+use types::{DriveNumber, NodeId};
 
 /// The longest name of a rack or zone, as for a Kubernetes label.
 const LABEL_LEN_MAX: usize = 63;
@@ -16,13 +17,13 @@ const LABEL_LEN_MAX: usize = 63;
 const UNUSABLE_NOTICE_PERCENT: u64 = 5;
 
 /// The drives that have not been removed, by number.
-pub(crate) type Drives = BTreeMap<u16, LayoutDrive>;
+pub(crate) type Drives = BTreeMap<DriveNumber, LayoutDrive>;
 
 /// Returns the drives that `targets` name. Fails if any of them names none.
 pub(crate) fn resolve_targets<'a>(
     targets: impl IntoIterator<Item = &'a String>,
     drives: &Drives,
-) -> Result<BTreeSet<u16>, String> {
+) -> Result<BTreeSet<DriveNumber>, String> {
     fn normalize(name: &str) -> &str {
         let name = name.split_once("://").map_or(name, |(_, rest)| rest);
         name.trim_end_matches('/')
@@ -50,7 +51,7 @@ pub(crate) fn resolve_removal(
     targets: &[String],
     force: bool,
     drives: &Drives,
-) -> Result<BTreeSet<u16>, String> {
+) -> Result<BTreeSet<DriveNumber>, String> {
     if targets.is_empty() {
         return Err("specify a node or drive".to_owned());
     }
@@ -151,7 +152,7 @@ pub(crate) fn describe_error(error: PreviewError, layout: &Layout, drives: &Driv
             {
                 Some(&drive.endpoint)
             }
-            PreviewError::Plan(PlanError::NoSpace(full)) if full == usize::from(number) => {
+            PreviewError::Plan(PlanError::NoSpace(full)) if full == number.index() => {
                 Some(&drive.endpoint)
             }
             PreviewError::Unlabeled(node) if node == entry.node => Some(&drive.node),
@@ -178,7 +179,7 @@ pub(crate) fn describe_plan(
         ..
     } = preview;
     let planned = drives.iter().filter_map(|(number, drive)| {
-        let at = usize::from(*number);
+        let at = number.index();
         let unusable = *after.capacity.unusable_bytes.get(at)?;
         let is_notable = unusable > facts.drives.get(at)?.capacity / 100 * UNUSABLE_NOTICE_PERCENT;
         let planned = PlannedDrive {
@@ -204,8 +205,8 @@ pub(crate) fn describe_plan(
                 .to_owned(),
         );
     }
-    let is_gone = |at: &u16| drives.get(at).is_none_or(|drive| drive.lost);
-    if (0..)
+    let is_gone = |at: &DriveNumber| drives.get(at).is_none_or(|drive| drive.lost);
+    if DriveNumber::all()
         .zip(&before.positions)
         .any(|(at, positions)| *positions > 0 && is_gone(&at))
     {
@@ -261,7 +262,7 @@ fn describe_summary(summary: &Summary) -> LayoutSummary {
 
 /// Returns whether no data has yet to move, and drained drives may be unplugged.
 pub(crate) fn is_settled(layout: &Layout, drives: &Drives) -> bool {
-    let mut entries = (0..).zip(&layout.drives).zip(layout.position_counts());
+    let mut entries = layout.numbered_drives().zip(layout.position_counts());
     layout.previous.is_none()
         && layout.pending_moves() == 0
         && entries.all(|((number, entry), positions)| match entry.role {
@@ -274,7 +275,7 @@ pub(crate) fn is_settled(layout: &Layout, drives: &Drives) -> bool {
 
 /// Returns the drives that pending moves need: the targets, and the other drives of their rows.
 /// A change of width needs all drives.
-pub(crate) fn drives_needed_by_moves(layout: &Layout) -> BTreeSet<u16> {
+pub(crate) fn drives_needed_by_moves(layout: &Layout) -> BTreeSet<DriveNumber> {
     let mut needed = BTreeSet::new();
     for row in &layout.rows {
         if !row.moves.is_empty() || !row.arrivals.is_empty() {
@@ -290,7 +291,7 @@ pub(crate) fn drives_needed_by_moves(layout: &Layout) -> BTreeSet<u16> {
 }
 
 /// Returns the nodes that must store the layout before a lost position can be rebuilt.
-pub(crate) fn nodes_needed_to_seal(layout: &Layout) -> BTreeSet<u64> {
+pub(crate) fn nodes_needed_to_seal(layout: &Layout) -> BTreeSet<NodeId> {
     let mut nodes = BTreeSet::new();
     for row in &layout.rows {
         let arrivals = row.arrivals.values();
@@ -312,7 +313,7 @@ pub(crate) fn nodes_needed_to_seal(layout: &Layout) -> BTreeSet<u64> {
 /// Returns the former drives of rebuilding positions whose shards have not been merged yet.
 ///
 /// A rebuild that finds an unreadable version waits until these drives return or are removed.
-pub(crate) fn unmerged_sources(layout: &Layout) -> BTreeSet<u16> {
+pub(crate) fn unmerged_sources(layout: &Layout) -> BTreeSet<DriveNumber> {
     let arrivals = layout.rows.iter().flat_map(|row| row.arrivals.values());
     arrivals
         .filter(|arrival| arrival.phase == ArrivalPhase::Rebuilding)
@@ -322,7 +323,7 @@ pub(crate) fn unmerged_sources(layout: &Layout) -> BTreeSet<u16> {
 }
 
 /// Returns the draining drives that a slot still needs.
-pub(crate) fn unfinished_drains(layout: &Layout) -> BTreeSet<u16> {
+pub(crate) fn unfinished_drains(layout: &Layout) -> BTreeSet<DriveNumber> {
     layout
         .present_drives()
         .filter(|(drive, entry)| entry.role == DriveRole::Draining && layout.needs_drive(*drive))
@@ -332,7 +333,7 @@ pub(crate) fn unfinished_drains(layout: &Layout) -> BTreeSet<u16> {
 
 /// Returns whether the running plan empties some of `drives`, and can be cancelled without ending an
 /// unrelated drain or change of width.
-pub(crate) fn is_plan_for_drain(layout: &Layout, drives: &BTreeSet<u16>) -> bool {
+pub(crate) fn is_plan_for_drain(layout: &Layout, drives: &BTreeSet<DriveNumber>) -> bool {
     let unfinished = unfinished_drains(layout);
     let is_omitted = || {
         layout
@@ -379,6 +380,8 @@ pub(crate) fn estimate_seconds_left(
 
 #[cfg(test)]
 mod tests {
+    use types::Epoch;
+
     use super::*;
 
     /// Returns two nodes with two drives each.
@@ -388,14 +391,23 @@ mod tests {
             node: format!("{host}:9000"),
             ..LayoutDrive::default()
         });
-        (Layout::new(2, 1, [1, 1, 2, 2]), (0..).zip(drives).collect())
+        (
+            Layout::new(2, 1, [1, 1, 2, 2].map(NodeId::new)),
+            DriveNumber::all().zip(drives).collect(),
+        )
     }
 
     #[test]
     fn targets_name_nodes_or_drives_and_must_all_exist() {
         let resolve = |target: &str| resolve_targets([&target.to_owned()], &deployment().1).ok();
-        assert_eq!(resolve("a2:9000"), Some([2, 3].into()));
-        assert_eq!(resolve("https://a{1...2}:9000/d2/"), Some([1, 3].into()));
+        assert_eq!(
+            resolve("a2:9000"),
+            Some([2, 3].map(DriveNumber::new).into())
+        );
+        assert_eq!(
+            resolve("https://a{1...2}:9000/d2/"),
+            Some([1, 3].map(DriveNumber::new).into())
+        );
         for unknown in ["", "/d1", "a1:900", "a{1...3}:9000"] {
             assert_eq!(resolve(unknown), None, "{unknown}");
         }
@@ -420,7 +432,7 @@ mod tests {
                 safe_to_unplug,
                 ..LayoutDrive::default()
             };
-            let drives = [(0, drive)].into();
+            let drives = [(DriveNumber::new(0), drive)].into();
             let is_allowed = |force| resolve_removal(&["/d".into()], force, &drives).is_ok();
             assert_eq!([false, true].map(is_allowed), expected, "{drives:?}");
         }
@@ -441,7 +453,11 @@ mod tests {
             .unwrap()
             .labels;
         assert_eq!(
-            [&labels[&1].zone, &labels[&1].rack, &labels[&2].rack],
+            [
+                &labels[&NodeId::new(1)].zone,
+                &labels[&NodeId::new(1)].rack,
+                &labels[&NodeId::new(2)].rack
+            ],
             ["z", "r", "s"]
         );
         assert!(resolve([("a1:9000", "z/r/s"), ("a2:9000", "")]).is_err());
@@ -457,14 +473,19 @@ mod tests {
         layout
             .rows
             .iter_mut()
-            .for_each(|row| row.drives = vec![0, 2]);
+            .for_each(|row| row.drives = vec![DriveNumber::new(0), DriveNumber::new(2)]);
         layout.drives[1].role = DriveRole::Draining;
         assert!(!is_settled(&layout, &drives));
-        drives.get_mut(&1).unwrap().safe_to_unplug = true;
+        drives.get_mut(&DriveNumber::new(1)).unwrap().safe_to_unplug = true;
         assert!(is_settled(&layout, &drives));
-        layout.rows[0].moves.push((0, 0, 1).into());
+        layout.rows[0]
+            .moves
+            .push((0, DriveNumber::new(0), DriveNumber::new(1)).into());
         assert!(!is_settled(&layout, &drives));
-        assert_eq!(drives_needed_by_moves(&layout), [0, 1, 2].into());
+        assert_eq!(
+            drives_needed_by_moves(&layout),
+            [0, 1, 2].map(DriveNumber::new).into()
+        );
     }
 
     #[test]
@@ -472,7 +493,8 @@ mod tests {
         let (mut layout, _) = deployment();
         layout.progress.moves = 4;
         let estimates = [5, 4, 3, 0].map(|pending| {
-            layout.rows[0].moves = vec![(0, 0, 2).into(); pending];
+            layout.rows[0].moves =
+                vec![(0, DriveNumber::new(0), DriveNumber::new(2)).into(); pending];
             estimate_seconds_left(&layout, 0, 10_000)
         });
         assert_eq!(estimates, [None, None, Some(30), None]);
@@ -488,7 +510,10 @@ mod tests {
     #[test]
     fn cancelling_a_drain_spares_other_drains_and_unrelated_changes_of_width() {
         let (mut layout, drives) = deployment();
-        assert!(!is_plan_for_drain(&layout, &[2, 3].into()));
+        assert!(!is_plan_for_drain(
+            &layout,
+            &[2, 3].map(DriveNumber::new).into()
+        ));
         layout.previous = Some(layout::Previous {
             rows: layout.rows.clone(),
             ..layout::Previous::default()
@@ -496,22 +521,33 @@ mod tests {
         assert!(!is_settled(&layout, &drives));
         layout.drives[2].role = DriveRole::Draining;
         layout.drives[3].role = DriveRole::Draining;
-        assert!(!is_plan_for_drain(&layout, &[2, 3].into()));
-        layout.rows = Layout::new(2, 1, [1, 1]).rows;
-        assert!(is_plan_for_drain(&layout, &[2, 3].into()));
-        assert!(!is_plan_for_drain(&layout, &[3].into()));
+        assert!(!is_plan_for_drain(
+            &layout,
+            &[2, 3].map(DriveNumber::new).into()
+        ));
+        layout.rows = Layout::new(2, 1, [1, 1].map(NodeId::new)).rows;
+        assert!(is_plan_for_drain(
+            &layout,
+            &[2, 3].map(DriveNumber::new).into()
+        ));
+        assert!(!is_plan_for_drain(
+            &layout,
+            &[3].map(DriveNumber::new).into()
+        ));
     }
 
     #[test]
     fn sealing_waits_for_nodes_that_have_not_stored_the_arrival() {
         let (mut layout, _) = deployment();
         let arrival = layout::Arrival {
-            since: 5,
+            since: Epoch::from_u64(5),
             phase: ArrivalPhase::Sealing,
-            sources: [(2, false)].into(),
+            sources: [(DriveNumber::new(2), false)].into(),
         };
         layout.rows[0].arrivals.insert(0, arrival);
-        layout.stored = [(1, (0, 5)), (2, (0, 4))].into();
-        assert_eq!(nodes_needed_to_seal(&layout), [2].into());
+        layout.stored = [(1, 5), (2, 4)]
+            .map(|(node, index)| (NodeId::new(node), (0, Epoch::new(0, index))))
+            .into();
+        assert_eq!(nodes_needed_to_seal(&layout), [NodeId::new(2)].into());
     }
 }

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 
 use layout::{DriveRole, Edits, Facts, Layout, LayoutError, Preview, PreviewError, Summary};
 use placement::{ConfiguredParity, NodeSpread, NodeSurvival, Parity, PlanError, StorageClasses};
-use types::Geometry;
+use types::{DriveNumber, Geometry, NodeId};
 
 /// The widths to which a layout can change.
 const WIDTHS: RangeInclusive<u8> = 2..=16;
@@ -73,8 +73,8 @@ impl WidthPlanner<'_> {
     }
 
     /// Returns the node of each drive that accepts positions after the edits.
-    fn remaining_drives(&self) -> BTreeMap<u16, u64> {
-        let drives = (0..).zip(&self.layout.drives).zip(&self.facts.drives);
+    fn remaining_drives(&self) -> BTreeMap<DriveNumber, NodeId> {
+        let drives = self.layout.numbered_drives().zip(&self.facts.drives);
         let remaining = drives.filter(|((drive, entry), observed)| {
             let is_usable = match entry.role {
                 DriveRole::Active | DriveRole::Spare => !self.edits.drain.contains(drive),
@@ -142,7 +142,7 @@ impl WidthPlanner<'_> {
     /// the widest remaining group if the present one does not fit, or tolerates fewer failures.
     pub(crate) fn plan_decommission(
         &self,
-        groups: &[(BTreeSet<u16>, u8)],
+        groups: &[(BTreeSet<DriveNumber>, u8)],
         describe: impl Fn(PreviewError) -> String,
     ) -> Result<Preview, String> {
         let remaining = self.remaining_drives();
@@ -215,7 +215,11 @@ mod tests {
         drained: u16,
         check: impl FnOnce(WidthPlanner<'_>) -> T,
     ) -> T {
-        let layout = &Layout::new(width, (width / 2).min(4), nodes.iter().copied());
+        let layout = &Layout::new(
+            width,
+            (width / 2).min(4),
+            nodes.iter().copied().map(NodeId::new),
+        );
         let configured = ConfiguredParity::default();
         let drive = DriveFacts {
             capacity: 1 << 30,
@@ -229,7 +233,7 @@ mod tests {
             now_ms: 0,
         };
         let edits = Edits {
-            drain: (0..drained).collect(),
+            drain: (0..drained).map(DriveNumber::new).collect(),
             ..Edits::default()
         };
         check(WidthPlanner {
@@ -290,8 +294,8 @@ mod tests {
         let width_after = |width: u8, remaining: u16, own_width| {
             let (first, all) = (u16::from(width), u16::from(width) + remaining);
             let groups = [
-                ((0..first).collect(), width),
-                ((first..all).collect(), own_width),
+                ((0..first).map(DriveNumber::new).collect(), width),
+                ((first..all).map(DriveNumber::new).collect(), own_width),
             ];
             with_planner(width, &vec![1; all.into()], first, |planner| {
                 let preview = planner.plan_decommission(&groups, |error| error.to_string());

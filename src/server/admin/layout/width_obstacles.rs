@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use layout::Layout;
 use server_node::local_node::LayoutReport;
+use types::DriveNumber;
 
 use super::plans::Drives;
 
@@ -12,12 +13,12 @@ use super::plans::Drives;
 pub(crate) fn describe_missing_drives(
     layout: &Layout,
     drives: &Drives,
-) -> BTreeMap<u16, &'static str> {
-    let is_online = |drive: u16| drives.get(&drive).is_some_and(|drive| drive.online);
+) -> BTreeMap<DriveNumber, &'static str> {
+    let is_online = |drive: DriveNumber| drives.get(&drive).is_some_and(|drive| drive.online);
     let rows = layout.previous.iter().flat_map(|previous| &previous.rows);
     let gone = rows.filter(|row| row.voters(is_online).is_empty());
     let gone = BTreeSet::from_iter(gone.flat_map(|row| &row.drives));
-    let describe = |drive: u16| {
+    let describe = |drive: DriveNumber| {
         let condition = if gone.contains(&drive) {
             "is offline, and no other drive has the objects of the previous width; bring it back or, \
              if it is destroyed, give them up with `sarsen admin layout remove --force`"
@@ -47,7 +48,7 @@ pub(crate) fn describe_full_drive(layout: &Layout) -> &'static str {
 
 /// Describes why the nodes could not rewrite some keys in their last pass.
 pub(crate) fn describe_unmoved_keys(reports: &[LayoutReport], drives: &Drives) -> Vec<String> {
-    let mut shortages = BTreeMap::<u16, u64>::new();
+    let mut shortages = BTreeMap::<DriveNumber, u64>::new();
     for (drive, bytes) in reports.iter().flat_map(|report| &report.space_shortages) {
         let most = shortages.entry(*drive).or_default();
         *most = (*most).max(*bytes);
@@ -75,6 +76,7 @@ pub(crate) fn describe_unmoved_keys(reports: &[LayoutReport], drives: &Drives) -
 mod tests {
     use admin_types::layout::LayoutDrive;
     use layout::Previous;
+    use types::{NodeId, Slot};
 
     use super::*;
 
@@ -85,20 +87,22 @@ mod tests {
             online: number > 0,
             ..LayoutDrive::default()
         };
-        (0..4).map(|number| (number, drive(number))).collect()
+        (0..4)
+            .map(|number| (DriveNumber::new(number), drive(number)))
+            .collect()
     }
 
     #[test]
     fn remedy_for_an_offline_drive_depends_on_what_remains_of_the_previous_rows() {
         let remedy = |width: u8| {
-            let mut layout = Layout::new(4, 2, [1; 4]);
+            let mut layout = Layout::new(4, 2, [1; 4].map(NodeId::new));
             layout.drives[0].is_lost = true;
             layout.previous = Some(Previous {
-                rows: Layout::new(width, width / 2, vec![1; width.into()]).rows,
-                remaining: [7].into(),
+                rows: Layout::new(width, width / 2, vec![NodeId::new(1); width.into()]).rows,
+                remaining: [Slot::new(7)].into(),
                 ..Previous::default()
             });
-            describe_missing_drives(&layout, &drives()).remove(&0)
+            describe_missing_drives(&layout, &drives()).remove(&DriveNumber::new(0))
         };
         assert!(remedy(1).unwrap().contains("remove --force"));
         assert!(remedy(2).unwrap().contains("replace it"));
@@ -108,7 +112,7 @@ mod tests {
     #[test]
     fn each_drive_is_named_once_with_its_largest_shortage() {
         let reports = [3, 5].map(|mib: u64| LayoutReport {
-            space_shortages: [(2, mib << 20)].into(),
+            space_shortages: [(DriveNumber::new(2), mib << 20)].into(),
             ..LayoutReport::default()
         });
         let lines = describe_unmoved_keys(&reports, &drives());

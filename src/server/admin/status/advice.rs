@@ -22,7 +22,7 @@ use server_node::reloadable::effective_config;
 use sts::OidcProvider;
 use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
-use types::NodeId;
+use types::DriveNumber;
 
 use super::probe_ldap;
 use crate::advisor::evaluate;
@@ -169,7 +169,7 @@ impl ClusterAdmin {
             quota_percents: self.quota_percents(),
             sites: sites.ok(),
             paused_jobs: state.jobs.controls.paused.clone(),
-            drained_nodes: drained.map(|id| self.address(NodeId::new(*id))).collect(),
+            drained_nodes: drained.map(|id| self.address(*id)).collect(),
             departed_nodes: crate::secret::departed_nodes(self, &state),
             rollout: state.rollouts.unfinished().map(|rollout| RolloutFacts {
                 kind: rollout.goal.name(),
@@ -192,7 +192,7 @@ impl ClusterAdmin {
                 facts.nodes.insert(address, reported);
             } else if let Some(status) = live.remove(&id) {
                 facts.unresponsive_nodes.insert(address, status.faults);
-            } else if !node.cluster_state.is_absent(id.as_u64()) {
+            } else if !node.cluster_state.is_absent(id) {
                 facts.offline_nodes.push(address);
             }
         }
@@ -213,7 +213,7 @@ impl ClusterAdmin {
         &self,
         view: &LayoutView,
         reports: &[NodeDriveStatus],
-    ) -> BTreeMap<u16, DriveFacts> {
+    ) -> BTreeMap<DriveNumber, DriveFacts> {
         let shares = space_shares(reports);
         let live = self.live_nodes();
         view.undrained_drives()

@@ -12,7 +12,7 @@ use health::{Health, assess};
 use node_drives::drive_handle::DriveHandle;
 use node_drives::sharing::{drives_per_disk, space_shares};
 use s3_types::S3Error;
-use types::{NodeId, ObjectKey};
+use types::ObjectKey;
 
 use crate::cluster::ClusterAdmin;
 use crate::context::AdminContext;
@@ -88,7 +88,7 @@ impl ClusterAdmin {
             failures.nodes.contains(&self.address(handle.node()))
                 || failures.drives.contains(&self.drive_name(handle))
         };
-        let is_stopped = |id| failures.nodes.contains(&self.address(NodeId::new(id)));
+        let is_stopped = |id| failures.nodes.contains(&self.address(id));
         let cluster = node.observe_cluster().without_drives(|drive| {
             let handle = node.topology.drive(drive);
             handle.is_some_and(|handle| is_failed(handle))
@@ -162,8 +162,8 @@ impl ClusterAdmin {
             let online = live.contains_key(&node);
             MapNode {
                 online,
-                voter: voters.contains(&node.as_u64()),
-                leader: online && leader == Some(node.as_u64()),
+                voter: voters.contains(&node),
+                leader: online && leader == Some(node),
                 assumed_failed: failures.nodes.contains(&address),
                 address,
             }

@@ -124,7 +124,7 @@ async fn adopt(
         return Ok(false);
     };
     let version = &chosen.build.version;
-    let store = installation.store(config, &chosen.deployment, own_id.as_u64());
+    let store = installation.store(config, &chosen.deployment, own_id);
     for (peer, _) in peers
         .iter()
         .zip(&releases)

@@ -8,6 +8,7 @@ use std::path::{Path, PathBuf};
 use release::RUNNING_BINARY;
 use rustix::fs::{Access, access, getxattr, statvfs};
 use server_config::{Config, UpdateConfig};
+use types::NodeId;
 
 use crate::update::installer::request_install;
 
@@ -39,7 +40,7 @@ impl Installation {
     }
 
     /// Returns the store of a node. Several nodes on one machine may share the installed binary.
-    pub(crate) fn store(&self, config: &Config, deployment: &str, node: u64) -> BinaryStore {
+    pub(crate) fn store(&self, config: &Config, deployment: &str, node: NodeId) -> BinaryStore {
         match (&self.installer, &config.state_dir) {
             (Some(_), Some(state_dir)) => BinaryStore(state_dir.join("releases")),
             _ => BinaryStore::beside(&self.program, &format!("{deployment}-{node}")),

@@ -58,7 +58,7 @@ impl Updater {
         drives.filter(|drive| is_online(drive)).count() as u64
     }
 
-    pub(crate) fn leader(&self) -> Option<u64> {
+    pub(crate) fn leader(&self) -> Option<NodeId> {
         if self.node.topology.is_single_node() {
             return Some(self.node.cluster_state.node());
         }
@@ -66,7 +66,7 @@ impl Updater {
     }
 
     /// Returns the client addresses of all nodes, by ID.
-    pub(crate) fn addresses(&self) -> BTreeMap<u64, String> {
+    pub(crate) fn addresses(&self) -> BTreeMap<NodeId, String> {
         let cluster_state = &self.node.cluster_state;
         let own = (
             cluster_state.node(),
@@ -84,21 +84,20 @@ impl Updater {
             .as_ref()
             .filter(|rollout| rollout.is_in_progress());
         let request = RolloutReportRequest {
-            next_node: rollout.and_then(|rollout| rollout.next_node(leader)),
+            next_node: rollout
+                .and_then(|rollout| rollout.next_node(leader))
+                .map(NodeId::as_u64),
         };
         let client = &self.node.admin_client;
         let peers = client.live_peers();
-        let live: BTreeSet<u64> = peers
-            .map(|peer| peer.node.as_u64())
-            .chain([own_id])
-            .collect();
-        let observe = |(id, address): (u64, String)| {
+        let live: BTreeSet<NodeId> = peers.map(|peer| peer.node).chain([own_id]).collect();
+        let observe = |(id, address): (NodeId, String)| {
             let is_alive = live.contains(&id);
             async move {
                 let report = match (id != own_id).then_some(client) {
                     None => Some(self.report(request)),
                     Some(client) if is_alive => client
-                        .call_with_timeout(NodeId::new(id), request, REPORT_TIMEOUT)
+                        .call_with_timeout(id, request, REPORT_TIMEOUT)
                         .await
                         .ok(),
                     Some(_) => None,

@@ -18,6 +18,7 @@ use rollout::{
 use s3_types::{ErrorCode, S3Error};
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
+use types::NodeId;
 
 use crate::update::Updater;
 use crate::update::staging::Upload;
@@ -287,7 +288,7 @@ impl Updater {
     }
 
     /// Returns the ID of the only node with this address or host name.
-    pub(crate) fn find_node(&self, name: &str) -> Result<u64, S3Error> {
+    pub(crate) fn find_node(&self, name: &str) -> Result<NodeId, S3Error> {
         let name = name
             .rsplit("://")
             .next()

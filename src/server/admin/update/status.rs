@@ -12,7 +12,7 @@ use rollout::{Goal, Observation, ObservedNode, Phase, Rollout, RolloutState, Sta
 use s3_types::iso8601;
 use server_host::certs::trust::client_config;
 use tokio::time::{Instant, timeout};
-use types::Timestamp;
+use types::{NodeId, Timestamp};
 
 use crate::update::Updater;
 
@@ -27,7 +27,7 @@ impl Updater {
         let level = self.node.cluster_state.view().format_level;
         let observation = self.observe(&state).await;
         let rollout = state.current.as_ref();
-        let describe_node = |(id, node): (&u64, &ObservedNode)| {
+        let describe_node = |(id, node): (&NodeId, &ObservedNode)| {
             let report = node.report.as_ref();
             let own = rollout.and_then(|rollout| rollout.nodes.get(id));
             NodeUpdateStatus {

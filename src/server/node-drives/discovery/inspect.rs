@@ -8,19 +8,19 @@ use health::drives_to_read;
 use rustix::io::Errno;
 use server_config::Endpoint;
 use server_host::fs_check::{FsPolicy, unsupported_fs};
-use types::{DeploymentId, Geometry, NodeId};
+use types::{DeploymentId, DriveNumber, Geometry, NodeId};
 
 use crate::directories::{INSPECT_TIMEOUT, drive_format, run_parallel};
 use crate::drive_handle::REMOVED_REASON;
 use crate::error::DiscoveryError;
 use crate::minio_drive::check_outside_minio;
-use crate::registry::{Arguments, NO_NODE};
+use crate::registry::Arguments;
 
 /// A configured drive directory and its contents.
 pub(super) struct DriveDir {
     pub(super) path: PathBuf,
     /// The number of the drive that is registered at this path.
-    pub(super) number: u16,
+    pub(super) number: DriveNumber,
     pub(super) found: PathState,
     /// For a drive that was formatted but never opened, what `found` would be after unformatting.
     unused: Option<PathState>,
@@ -65,11 +65,11 @@ pub(super) fn inspect_dirs(
     node_id: NodeId,
     arguments: &Arguments,
 ) -> Result<Vec<DriveDir>, DiscoveryError> {
-    let configured: Vec<(u16, &Endpoint)> = (0..)
+    let configured: Vec<(DriveNumber, &Endpoint)> = DriveNumber::all()
         .zip(endpoints)
         .filter(|(_, endpoint)| endpoint.node == node_id)
         .collect();
-    let inspect_job = |(_, endpoint): &(u16, &Endpoint)| {
+    let inspect_job = |(_, endpoint): &(DriveNumber, &Endpoint)| {
         let path = endpoint.path.clone();
         move || {
             if let Err(found) = check_outside_minio(&path) {
@@ -88,26 +88,28 @@ pub(super) fn inspect_dirs(
         configured.iter().map(inspect_job).collect(),
         INSPECT_TIMEOUT,
     );
-    let dir = |((number, endpoint), inspected): ((u16, &Endpoint), Option<Result<_, _>>)| {
-        let timed_out = (PathState::Unreadable(Errno::TIMEDOUT), None, None, false);
-        let ((found, unused, fs_problem, has_mount_marker), error) = match inspected.transpose() {
-            Ok(state) => (state.unwrap_or(timed_out), None),
-            Err(error) => (timed_out, Some(error)),
+    let dir =
+        |((number, endpoint), inspected): ((DriveNumber, &Endpoint), Option<Result<_, _>>)| {
+            let timed_out = (PathState::Unreadable(Errno::TIMEDOUT), None, None, false);
+            let ((found, unused, fs_problem, has_mount_marker), error) = match inspected.transpose()
+            {
+                Ok(state) => (state.unwrap_or(timed_out), None),
+                Err(error) => (timed_out, Some(error)),
+            };
+            let mut dir = DriveDir {
+                is_argument: arguments.local_paths().any(|path| *path == endpoint.path),
+                path: endpoint.path.clone(),
+                number,
+                found,
+                unused,
+                partly_formatted: false,
+                fs_problem,
+                has_mount_marker,
+                rejection: None,
+            };
+            error.map_or(Ok(()), |error| dir.refuse(error))?;
+            Ok(dir)
         };
-        let mut dir = DriveDir {
-            is_argument: arguments.local_paths().any(|path| *path == endpoint.path),
-            path: endpoint.path.clone(),
-            number,
-            found,
-            unused,
-            partly_formatted: false,
-            fs_problem,
-            has_mount_marker,
-            rejection: None,
-        };
-        error.map_or(Ok(()), |error| dir.refuse(error))?;
-        Ok(dir)
-    };
     configured.into_iter().zip(inspected).map(dir).collect()
 }
 
@@ -279,7 +281,7 @@ pub(super) fn assign_positions(
         drive_format(&dir.found).map(|drive| drive.identity.number) == Some(dir.number)
     };
     order.sort_by_key(|dir| !is_in_place(dir));
-    let mut taken: BTreeMap<u16, PathBuf> = BTreeMap::new();
+    let mut taken: BTreeMap<DriveNumber, PathBuf> = BTreeMap::new();
     for dir in &mut order {
         let Some(drive) = drive_format(&dir.found) else {
             continue;
@@ -289,13 +291,13 @@ pub(super) fn assign_positions(
             continue;
         }
         let number = drive.identity.number;
-        let Some(&Endpoint { node, .. }) = endpoints.get(usize::from(number)) else {
+        let Some(&Endpoint { node, .. }) = endpoints.get(number.index()) else {
             dir.reject("drive is not in this node's registry");
             continue;
         };
         if let Some(other) = taken.get(&number) {
             dir.reject(occupied_reason(other));
-        } else if node == NO_NODE {
+        } else if node == NodeId::NONE {
             dir.reject(REMOVED_REASON);
         } else if node != node_id {
             dir.reject(format!("drive belongs to node {node}"));
@@ -370,7 +372,7 @@ mod tests {
         let error = TooNew::check(FormatLevel(2), FormatLevel(1)).unwrap_err();
         let dirs = [1u8, 2, 2, 3].map(|byte| DriveDir {
             path: byte.to_string().into(),
-            number: 0,
+            number: DriveNumber::new(0),
             found: PathState::TooNew(error, id(byte)),
             unused: None,
             partly_formatted: false,

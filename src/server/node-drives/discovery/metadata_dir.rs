@@ -16,12 +16,11 @@ use placement::ConfiguredParity;
 use server_host::fs_check::unsupported_fs;
 use tokio::task::spawn_blocking;
 use tokio::time::sleep;
-use types::{DriveId, Geometry, NodeId};
+use types::{DriveId, DriveNumber, Geometry, NodeId};
 
 use crate::directories::{INSPECT_TIMEOUT, run_parallel};
 use crate::discovery::{DriveDiscovery, worst_case_intact};
 use crate::error::DiscoveryError;
-use crate::registry::NO_NODE;
 use crate::state_init::is_quorum_member;
 use crate::topology::Topology;
 
@@ -110,8 +109,8 @@ impl SourceShortage {
 fn find_shortage(
     layout: &Layout,
     parity: ConfiguredParity,
-    lost: &BTreeSet<u16>,
-    intact: &BTreeSet<u16>,
+    lost: &BTreeSet<DriveNumber>,
+    intact: &BTreeSet<DriveNumber>,
 ) -> Option<SourceShortage> {
     let intact = intact - lost;
     let previous = layout.previous_layout();
@@ -130,9 +129,9 @@ fn find_shortage(
 /// Like [`find_shortage`], but assumes that any of the `drives` may form a row.
 fn find_possible_shortage(
     geometry: Geometry,
-    drives: impl Iterator<Item = u16>,
-    lost: &BTreeSet<u16>,
-    intact: &BTreeSet<u16>,
+    drives: impl Iterator<Item = DriveNumber>,
+    lost: &BTreeSet<DriveNumber>,
+    intact: &BTreeSet<DriveNumber>,
 ) -> Option<SourceShortage> {
     let missing = drives.filter(|drive| lost.contains(drive) || !intact.contains(drive));
     SourceShortage::of_row(geometry, worst_case_intact(geometry, missing.count()))
@@ -199,7 +198,7 @@ impl DriveDiscovery {
             .endpoints
             .iter()
             .map(|drive| drive.node)
-            .filter(|node| *node != NO_NODE);
+            .filter(|node| *node != NodeId::NONE);
         dir.may_rebuild =
             self.has_peers && may_be_readable_without(self.geometry(), nodes, self.node_id);
         contents.check(path, dir.may_rebuild)?;
@@ -228,7 +227,7 @@ impl DriveDiscovery {
     /// `remote` ones. `layout` must be current.
     pub fn find_source_shortage(
         &self,
-        remote: &BTreeSet<u16>,
+        remote: &BTreeSet<DriveNumber>,
         layout: Option<&Layout>,
     ) -> Option<SourceShortage> {
         let intact = &self.intact_metadata | remote;
@@ -302,23 +301,29 @@ fn is_unassigned(state: &State, drive: DriveId) -> bool {
 #[cfg(test)]
 mod tests {
     use drive::MetadataState::{Lost, OnDrive, Present, Unavailable};
+    use types::Epoch;
 
     use super::*;
 
     #[test]
     fn lost_index_is_discarded_only_if_its_rows_can_be_read_without_it() {
         let drives = |row: u16, positions: std::ops::Range<u16>| {
-            BTreeSet::from_iter(positions.map(|at| 8 * row + at))
+            BTreeSet::from_iter(positions.map(|at| DriveNumber::new(8 * row + at)))
         };
         let lost = drives(1, 0..2);
         let check = |layout: Option<&Layout>, intact| {
             let found = match layout {
                 Some(layout) => find_shortage(layout, <_>::default(), &lost, &intact),
-                None => find_possible_shortage(Geometry::new(6, 2).unwrap(), 0..16, &lost, &intact),
+                None => find_possible_shortage(
+                    Geometry::new(6, 2).unwrap(),
+                    DriveNumber::all().take(16),
+                    &lost,
+                    &intact,
+                ),
             };
             found.map(|found| found.intact)
         };
-        let mut layout = Layout::new(8, 2, 0..16);
+        let mut layout = Layout::new(8, 2, (0..16).map(NodeId::new));
         let shortage = |intact| check(Some(&layout), intact);
         assert_eq!(shortage(drives(1, 2..8)), None);
         assert_eq!(shortage(drives(1, 3..8)), Some(5));
@@ -337,7 +342,7 @@ mod tests {
         assert_eq!(check(None, from(0)), None, "no possible row is short");
         assert_eq!(check(None, from(1)), Some(5), "the rows are unknown");
         assert_eq!(check(Some(&layout), from(1)), None);
-        layout.rows[1].drives[7] = 0;
+        layout.rows[1].drives[7] = DriveNumber::new(0);
         assert_eq!(
             check(Some(&layout), from(1)),
             Some(5),
@@ -345,7 +350,7 @@ mod tests {
         );
         assert_eq!(check(Some(&layout), from(0)), None);
         let arrival = layout::Arrival {
-            since: 1,
+            since: Epoch::from_u64(1),
             phase: layout::ArrivalPhase::Rebuilding,
             sources: [].into(),
         };

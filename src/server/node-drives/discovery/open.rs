@@ -10,7 +10,7 @@ use drive::{
 use health::drives_to_read;
 use parking_lot::Mutex;
 use server_config::Endpoint;
-use types::{DeploymentId, DriveId, NodeId};
+use types::{DeploymentId, DriveId, DriveNumber, NodeId};
 
 use crate::directories::{OPEN_TIMEOUT, drive_format, run_until_stalled};
 use crate::discovery::inspect::{
@@ -136,15 +136,17 @@ impl DriveDiscovery {
             ..Options::new(history.first().drive_secret())
         };
         let traces = Arc::default();
-        let drives = (0..).zip(self.endpoints.clone()).map(|(number, endpoint)| {
-            let identity = unidentified(deployment, number);
-            Arc::new(if endpoint.node == self.node_id {
-                DriveHandle::new_offline(endpoint, identity, &traces)
-            } else {
-                let drive = remote(endpoint.node, identity);
-                DriveHandle::new_remote(endpoint, drive)
-            })
-        });
+        let drives = DriveNumber::all()
+            .zip(self.endpoints.clone())
+            .map(|(number, endpoint)| {
+                let identity = unidentified(deployment, number);
+                Arc::new(if endpoint.node == self.node_id {
+                    DriveHandle::new_offline(endpoint, identity, &traces)
+                } else {
+                    let drive = remote(endpoint.node, identity);
+                    DriveHandle::new_remote(endpoint, drive)
+                })
+            });
         let mut registry = self.registry.clone();
         registry.deployment = deployment.to_string();
         let responsive = self.dirs.iter().filter(|dir| dir.rejection.is_none());
@@ -324,11 +326,7 @@ fn attach_drive(topology: &mut Topology, dir: &DriveDir, drive: LocalDrive, iden
     if drive.status() == Status::ReadOnly {
         tracing::error!(path = %dir.path.display(), "drive is read-only");
     }
-    if let Some(handle) = topology
-        .hardware
-        .drives
-        .get_mut(usize::from(identity.number))
-    {
+    if let Some(handle) = topology.hardware.drives.get_mut(identity.number.index()) {
         let endpoint = Endpoint {
             node: topology.node_id,
             path: dir.path.clone(),

@@ -85,7 +85,10 @@ fn formats_only_local_drives_for_agreed_deployment() {
     );
     for (index, handle) in (0..).zip(topology.all_handles()) {
         let identity = handle.identity();
-        assert_eq!((identity.deployment, identity.number), (DEPLOYMENT, index));
+        assert_eq!(
+            (identity.deployment, identity.number.as_u16()),
+            (DEPLOYMENT, index)
+        );
         assert_eq!(handle.node(), NodeId::new(u64::from(index) % 3 + 1));
         let is_local = handle.node() == NodeId::new(2);
         assert_eq!(identity.drive != UNKNOWN_DRIVE_ID, is_local);

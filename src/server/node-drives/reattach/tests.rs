@@ -10,7 +10,7 @@ use maintenance::StoreSync;
 use server_config::Endpoint;
 use server_host::fs_check::FsPolicy;
 use store::Versioning;
-use types::{DeploymentId, Epoch, NodeId, SequenceNumber, Slot, StartId};
+use types::{DeploymentId, DriveNumber, Epoch, NodeId, SequenceNumber, Slot, StartId};
 
 use super::*;
 use crate::activation::{readmit, rebuild_target};
@@ -94,7 +94,9 @@ impl Fixture {
 
     async fn probe(&mut self, index: usize) -> Status {
         let probe = &mut self.probes[index];
-        self.monitor.probe(index.try_into().unwrap(), probe).await;
+        self.monitor
+            .probe(DriveNumber::from_index(index).unwrap(), probe)
+            .await;
         self.status(index)
     }
 
@@ -136,7 +138,7 @@ impl Fixture {
     }
 
     fn assignment(&self, index: u8) -> cluster_state::DriveAssignment {
-        self.node.cluster_state.view().assignments[&index.into()].clone()
+        self.node.cluster_state.view().assignments[&DriveNumber::new(index.into())].clone()
     }
 }
 
@@ -299,7 +301,7 @@ async fn report_higher_position(fixture: &mut Fixture, index: u8) -> u64 {
     assert_eq!(fixture.probe(index.into()).await, before);
     let ahead = fixture.handle(index.into()).log_positions().0 + 1_000;
     let marks = WatermarkUpdate {
-        peer_positions: vec![(index.into(), ahead)],
+        peer_positions: vec![(DriveNumber::new(index.into()), ahead)],
         ..WatermarkUpdate::default()
     };
     fixture.handle(3).mark_committed(marks);
@@ -478,7 +480,7 @@ fn classifies_directory_contents() {
     let identity = |drive: u8| Identity {
         deployment: DeploymentId::from_bytes([7; 16]),
         drive: DriveId::from_bytes([drive; 16]),
-        number: 1,
+        number: DriveNumber::new(1),
     };
     let formatted = |drive: u8| DriveFormat {
         identity: identity(drive),

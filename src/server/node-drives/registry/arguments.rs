@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use drive::Identity;
 use server_config::{Config, Endpoint};
-use types::NodeId;
+use types::{DriveNumber, NodeId};
 
 use super::{Registry, configured_address};
 use crate::minio_drive::DATA_DIR;
@@ -32,9 +32,9 @@ pub struct Arguments {
     /// This node's address in them.
     pub address: String,
     /// The addresses that differed from the registry at startup, by node.
-    pub(crate) changed_addresses: BTreeMap<u64, String>,
+    pub(crate) changed_addresses: BTreeMap<NodeId, String>,
     /// The paths that differed from the registry at startup, by drive.
-    pub changed_paths: BTreeMap<u16, PathBuf>,
+    pub changed_paths: BTreeMap<DriveNumber, PathBuf>,
 }
 
 impl Arguments {
@@ -104,7 +104,7 @@ impl Arguments {
     }
 
     /// Returns the numbers of the named drives, including removed ones, and the unknown names.
-    pub fn look_up(&self, registry: &Registry) -> (BTreeSet<u16>, BTreeSet<&DriveName>) {
+    pub fn look_up(&self, registry: &Registry) -> (BTreeSet<DriveNumber>, BTreeSet<&DriveName>) {
         let numbers = self.rename(registry).numbers();
         (
             self.names()
@@ -120,7 +120,7 @@ impl Arguments {
     ///
     /// Only arguments and groups that have a drive in common qualify, so that an appended argument
     /// never takes the place of an omitted one. If there are none, all names may have changed.
-    fn comparable(&self, registry: &Registry) -> (Vec<&DriveName>, BTreeSet<u16>) {
+    fn comparable(&self, registry: &Registry) -> (Vec<&DriveName>, BTreeSet<DriveNumber>) {
         let numbers = registry.numbers();
         let (mut names, mut drives) = (Vec::new(), BTreeSet::new());
         for argument in &self.groups {
@@ -153,7 +153,7 @@ impl Arguments {
         (names, drives)
     }
 
-    fn find_changed_addresses(&self, registry: &Registry) -> Option<BTreeMap<u64, String>> {
+    fn find_changed_addresses(&self, registry: &Registry) -> Option<BTreeMap<NodeId, String>> {
         let (names, drives) = self.comparable(registry);
         let mut seen = BTreeSet::new();
         let listed = Vec::from_iter(
@@ -185,7 +185,7 @@ impl Arguments {
         &self,
         registry: &Registry,
         found: &BTreeMap<PathBuf, Identity>,
-    ) -> BTreeMap<u16, PathBuf> {
+    ) -> BTreeMap<DriveNumber, PathBuf> {
         let (named, unknown) = self.look_up(registry);
         let node = registry.node_at(&self.address).unwrap_or_default();
         let moved = found.iter().filter(|(path, drive)| {
@@ -199,7 +199,7 @@ impl Arguments {
             .collect()
     }
 
-    fn find_changed_paths(&self, registry: &Registry) -> BTreeMap<u16, PathBuf> {
+    fn find_changed_paths(&self, registry: &Registry) -> BTreeMap<DriveNumber, PathBuf> {
         let (names, drives) = self.comparable(registry);
         let changes = registry.present_nodes().filter_map(|(node, address)| {
             let listed: Vec<&Path> = names
@@ -239,8 +239,8 @@ fn match_in_order<K: Ord + Copy, N: PartialEq + ToOwned + ?Sized>(
 
 impl Registry {
     /// Returns the drive with each name. That is a removed drive only if no other has its name.
-    pub(super) fn numbers(&self) -> BTreeMap<DriveName, u16> {
-        let all = (0..)
+    pub(super) fn numbers(&self) -> BTreeMap<DriveName, DriveNumber> {
+        let all = DriveNumber::all()
             .zip(&self.drives)
             .map(|(drive, (node, path))| (drive, *node, &**path));
         let mut numbers = BTreeMap::new();

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use types::{DriveNumber, NodeId};
+
 use crate::registry::arguments::{Argument, DriveName};
 use crate::registry::{DriveGroup, Registry, SINGLE_NODE_ID};
 
@@ -17,7 +19,10 @@ impl Registry {
     /// # Errors
     ///
     /// Returns a message for the operator if a drive conflicts with another one.
-    pub fn with_added(&self, arguments: &[Argument]) -> Result<(Self, Vec<(u16, u64)>), String> {
+    pub fn with_added(
+        &self,
+        arguments: &[Argument],
+    ) -> Result<(Self, Vec<(DriveNumber, NodeId)>), String> {
         let mut next = self.next_edit();
         let mut added = Vec::new();
         for argument in arguments {
@@ -32,7 +37,7 @@ impl Registry {
                 named.insert(drive);
             }
             let mut drives = named.clone();
-            drives.retain(|drive| usize::from(*drive) >= self.drives.len());
+            drives.retain(|drive| drive.index() >= self.drives.len());
             if drives.is_empty() {
                 continue;
             }
@@ -85,7 +90,7 @@ impl Registry {
     pub fn name_groups(&mut self, arguments: &[Argument]) {
         let numbers = self.numbers();
         for argument in arguments {
-            let named: Option<BTreeSet<u16>> = argument
+            let named: Option<BTreeSet<DriveNumber>> = argument
                 .drives
                 .iter()
                 .map(|name| numbers.get(name).copied())
@@ -101,7 +106,7 @@ impl Registry {
         }
     }
 
-    fn add_drive(&mut self, (address, path): &DriveName) -> Result<(u16, u64), String> {
+    fn add_drive(&mut self, (address, path): &DriveName) -> Result<(DriveNumber, NodeId), String> {
         let node = match self.node_at(address) {
             Some(node) => node,
             None if self.node_at("").is_some() => {
@@ -109,7 +114,7 @@ impl Registry {
                     "this server has no address at which other nodes can reach it".to_owned(),
                 );
             }
-            None => self.nodes.keys().last().map_or(1, |last| last + 1),
+            None => NodeId::new(self.nodes.keys().last().map_or(1, |last| last.as_u64() + 1)),
         };
         for (drive, other) in self.drives_on(node) {
             if other == path {
@@ -121,9 +126,8 @@ impl Registry {
                 ));
             }
         }
-        let drive = u16::try_from(self.drives.len())
-            .ok()
-            .filter(|_| node <= NODE_MAX);
+        let drive =
+            DriveNumber::from_index(self.drives.len()).filter(|_| node.as_u64() <= NODE_MAX);
         self.drives.push((node, path.clone()));
         self.set_address(node, address);
         Ok((drive.ok_or("too many drives or nodes")?, node))
@@ -135,7 +139,7 @@ impl Registry {
     ///
     /// Returns a message for the operator if a cluster would be left with one node, other than its
     /// first: a single node always has that number.
-    pub fn with_removed(&self, drives: &BTreeSet<u16>) -> Result<Self, String> {
+    pub fn with_removed(&self, drives: &BTreeSet<DriveNumber>) -> Result<Self, String> {
         let mut next = self.next_edit();
         next.removed_drives.extend(drives);
         next.groups.retain_mut(|group| {

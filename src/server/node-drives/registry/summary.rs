@@ -5,6 +5,7 @@ use std::path::Path;
 
 use layout::{DriveRole, Layout};
 use serde::{Deserialize, Serialize};
+use types::DriveNumber;
 
 use crate::registry::Registry;
 use crate::registry::arguments::Arguments;
@@ -20,7 +21,7 @@ pub struct Summary {
     /// A hash of the unregistered drives to add, if there are any.
     pub additions: Option<String>,
     /// The drained and removed drives that the arguments no longer name.
-    pub omitted: BTreeSet<u16>,
+    pub omitted: BTreeSet<DriveNumber>,
 }
 
 impl Summary {
@@ -75,7 +76,7 @@ impl Summary {
 }
 
 /// Returns whether a drive has this role and is not lost.
-pub fn has_role(layout: &Layout, drive: u16, role: DriveRole) -> bool {
+pub fn has_role(layout: &Layout, drive: DriveNumber, role: DriveRole) -> bool {
     layout
         .drive(drive)
         .is_some_and(|entry| entry.role == role && !entry.is_lost)
@@ -84,6 +85,7 @@ pub fn has_role(layout: &Layout, drive: u16, role: DriveRole) -> bool {
 #[cfg(test)]
 mod tests {
     use layout::DriveEntry;
+    use types::NodeId;
 
     use super::*;
     use crate::registry::tests::{interpret, seeded};
@@ -94,7 +96,7 @@ mod tests {
 
     fn agree(nodes: &[&[&str]]) -> Option<Summary> {
         let registry = seeded(&format!("{USED} {DRAINED}"));
-        let mut layout = Layout::new(3, 1, 1..=3);
+        let mut layout = Layout::new(3, 1, (1..=3).map(NodeId::new));
         layout.drives.resize(
             5,
             DriveEntry {
@@ -123,7 +125,10 @@ mod tests {
     #[test]
     fn only_drained_drives_that_no_live_node_names_count_as_omitted() {
         let omitted = |nodes: &[&[&str]]| agree(nodes).unwrap().omitted;
-        assert_eq!(omitted(&[&[USED], &[USED]]), [3, 4].into());
+        assert_eq!(
+            omitted(&[&[USED], &[USED]]),
+            [3, 4].map(DriveNumber::new).into()
+        );
         assert!(omitted(&[&[USED], &[USED, DRAINED]]).is_empty());
         assert!(omitted(&[&[DRAINED], &[DRAINED]]).is_empty());
     }

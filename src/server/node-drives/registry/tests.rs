@@ -3,7 +3,7 @@
 use std::ffi::OsString;
 
 use drive::Identity;
-use types::{DeploymentId, DriveId};
+use types::{DeploymentId, DriveId, DriveNumber};
 
 use super::file::{decode_registry_file, encode_registry_file};
 use super::*;
@@ -43,14 +43,20 @@ fn resolve(registry: &Registry, line: &str) -> String {
 }
 
 fn add(registry: &Registry, line: &str) -> Result<(Registry, Vec<(u16, u64)>), String> {
-    registry.with_added(&parse(line).groups)
+    let (next, added) = registry.with_added(&parse(line).groups)?;
+    let numbers = added
+        .iter()
+        .map(|(drive, node)| (drive.as_u16(), node.as_u64()));
+    Ok((next, numbers.collect()))
 }
 
 #[test]
 fn widened_narrowed_appended_and_reordered_arguments_rename_nothing() {
     let seed = "http://{a...d}/d{1...4}";
     let (grown, _) = add(&seeded(seed), "http://e/d{1...4}").unwrap();
-    let shrunk = grown.with_removed(&[0, 4, 8, 12].into()).unwrap();
+    let shrunk = grown
+        .with_removed(&[0, 4, 8, 12].map(DriveNumber::new).into())
+        .unwrap();
     for registry in [seeded(seed), grown, shrunk] {
         for line in [
             seed,
@@ -104,7 +110,7 @@ fn new_argument_takes_the_place_of_an_omitted_one_only_if_it_has_its_drives() {
         let identity = Identity {
             deployment,
             drive: DriveId::from_bytes([1; 16]),
-            number: 2,
+            number: DriveNumber::new(2),
         };
         let mut arguments = parse("/a{1...2} /c{1...2}");
         arguments.detect_changes(&registry, &[("/c1".into(), identity)].into());
@@ -112,7 +118,11 @@ fn new_argument_takes_the_place_of_an_omitted_one_only_if_it_has_its_drives() {
     };
     assert_eq!(
         changes(DEPLOYMENT),
-        [(2, "/c1".into()), (3, "/c2".into())].into()
+        [
+            (DriveNumber::new(2), "/c1".into()),
+            (DriveNumber::new(3), "/c2".into())
+        ]
+        .into()
     );
     assert!(changes(DeploymentId::from_bytes([8; 16])).is_empty());
     let registry = seeded("http://{a...b}/d http://{c...d}/d");
@@ -125,13 +135,18 @@ fn new_argument_takes_the_place_of_an_omitted_one_only_if_it_has_its_drives() {
 #[test]
 fn names_of_removed_drives_are_reused_only_after_they_are_cleared() {
     let both = "http://{a...b}/d http://{c...d}/d";
-    let mut registry = seeded(both).with_removed(&[0, 1].into()).unwrap();
+    let mut registry = seeded(both)
+        .with_removed(&[0, 1].map(DriveNumber::new).into())
+        .unwrap();
     let groups = |registry: &Registry| registry.with_appended(&parse(both).groups).unwrap().groups;
     assert_eq!(resolve(&registry, "http://{a...b}/d"), "c/d d/d");
     assert_eq!(groups(&registry).len(), 1);
-    (0..2).for_each(|drive| registry.set_path(drive, Path::new("")));
+    (0..2).for_each(|drive| registry.set_path(DriveNumber::new(drive), Path::new("")));
     assert_eq!(resolve(&registry, "http://{a...b}/d"), "a/d b/d");
-    assert_eq!(groups(&registry)[1].drives, [4, 5].into());
+    assert_eq!(
+        groups(&registry)[1].drives,
+        [4, 5].map(DriveNumber::new).into()
+    );
 }
 
 #[test]
@@ -160,9 +175,15 @@ fn repeated_endpoint_keeps_its_numbers_unless_it_was_removed() {
     let (registry, numbers) = add(&seeded("http://{a...b}/d"), line).unwrap();
     assert_eq!(numbers, [(2, 3), (3, 1)]);
     assert_eq!(add(&registry, line).unwrap().1, numbers);
-    let registry = registry.with_removed(&[2, 3].into()).unwrap();
+    let registry = registry
+        .with_removed(&[2, 3].map(DriveNumber::new).into())
+        .unwrap();
     assert_eq!(add(&registry, line).unwrap().1, [(4, 4), (5, 1)]);
-    assert!(registry.with_removed(&[0].into()).is_err());
+    assert!(
+        registry
+            .with_removed(&[0].map(DriveNumber::new).into())
+            .is_err()
+    );
 }
 
 #[test]

@@ -8,12 +8,12 @@ use cluster_state::{MirrorMembers, NodeConfig};
 use drive::Drive;
 use futures_util::future::BoxFuture;
 use server_config::NodeAddress;
-use types::NodeId;
+use types::{DriveNumber, NodeId};
 
 use crate::deployment_record::record_registry;
 use crate::drive_handle::{DriveHandle, unidentified};
 use crate::offline_drive::OfflineDrive;
-use crate::registry::{DriveGroup, NO_NODE, Registry, write_registry};
+use crate::registry::{DriveGroup, Registry, write_registry};
 use crate::topology::Topology;
 
 /// The drives and nodes under one registry.
@@ -53,9 +53,9 @@ impl Topology {
     }
 
     /// Returns a drive by its number, unless it was removed.
-    pub fn drive(&self, number: u16) -> Option<&Arc<DriveHandle>> {
+    pub fn drive(&self, number: DriveNumber) -> Option<&Arc<DriveHandle>> {
         self.all_handles()
-            .get(usize::from(number))
+            .get(number.index())
             .filter(|handle| !handle.is_removed())
     }
 
@@ -66,7 +66,7 @@ impl Topology {
 
     /// Returns the last known `host:port` of a node, which may have been removed.
     pub fn last_address(&self, node: NodeId) -> Option<String> {
-        self.registry().last_address(node.as_u64())
+        self.registry().last_address(node)
     }
 
     /// Returns the `host:port` of each node.
@@ -93,7 +93,7 @@ impl Topology {
     }
 
     /// Returns whether a start finds one of these local drives, through its arguments or its record.
-    pub fn can_start_from(&self, drives: &[u16]) -> bool {
+    pub fn can_start_from(&self, drives: &[DriveNumber]) -> bool {
         let mut handles = drives.iter().filter_map(|drive| self.drive(*drive));
         self.record_dir.is_some()
             || handles.any(|handle| {
@@ -105,7 +105,7 @@ impl Topology {
 
     /// Returns the local drives that must not be unplugged or removed even if they are empty, each with
     /// cause and remedy.
-    pub fn pinned_drives(&self) -> Vec<(u16, String)> {
+    pub fn pinned_drives(&self) -> Vec<(DriveNumber, String)> {
         let is_argument = |handle: &DriveHandle| {
             self.arguments
                 .local_paths()
@@ -144,11 +144,11 @@ impl Topology {
     }
 
     /// Returns [`Self::addresses`] in the form that Raft uses. A single node has no address there.
-    pub fn raft_nodes(&self) -> BTreeMap<u64, NodeConfig> {
+    pub fn raft_nodes(&self) -> BTreeMap<NodeId, NodeConfig> {
         if self.is_single_node() {
-            return [(self.node_id.as_u64(), NodeConfig::default())].into();
+            return [(self.node_id, NodeConfig::default())].into();
         }
-        let config = |(node, address): (NodeId, String)| (node.as_u64(), NodeConfig { address });
+        let config = |(node, address): (NodeId, String)| (node, NodeConfig { address });
         self.addresses().into_iter().map(config).collect()
     }
 
@@ -160,9 +160,9 @@ impl Topology {
         if registry.version() <= current.registry.version() {
             return added;
         }
-        for (number, endpoint) in (0..).zip(registry.endpoints()) {
-            if let Some(handle) = current.drives.get(usize::from(number)) {
-                if endpoint.node == NO_NODE {
+        for (number, endpoint) in DriveNumber::all().zip(registry.endpoints()) {
+            if let Some(handle) = current.drives.get(number.index()) {
+                if endpoint.node == NodeId::NONE {
                     handle.mark_removed();
                 }
                 continue;
@@ -187,7 +187,7 @@ impl Topology {
             .unwrap_or_default();
         // A running node keeps the addresses with which it started.
         nodes.extend(current.nodes.clone());
-        nodes.retain(|node, _| !registry.removed_nodes.contains(&node.as_u64()));
+        nodes.retain(|node, _| !registry.removed_nodes.contains(&node));
         current.next.get_or_init(|| {
             Box::new(Hardware {
                 drives,

@@ -190,7 +190,7 @@ impl Topology {
 
 #[cfg(test)]
 mod tests {
-    use types::Timestamp;
+    use types::{DriveNumber, Timestamp};
 
     use super::*;
 
@@ -214,7 +214,7 @@ mod tests {
         let identity = drive::Identity {
             deployment: types::DeploymentId::from_bytes([1; 16]),
             drive: types::DriveId::from_bytes([2; 16]),
-            number: 0,
+            number: DriveNumber::new(0),
         };
         let key = secret(0).drive_secret();
         let format = drive::format(dir.path(), &identity, false, &key, None).unwrap();

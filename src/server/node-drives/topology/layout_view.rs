@@ -9,6 +9,7 @@ use health::{DriveState, LayoutRows};
 use layout::Layout;
 use parking_lot::Mutex;
 use placement::{ConfiguredParity, StorageClasses};
+use types::DriveNumber;
 
 use crate::drive_handle::DriveHandle;
 use crate::topology::Topology;
@@ -37,7 +38,7 @@ pub struct LayoutView {
     pub classes: StorageClasses,
     /// The rows.
     pub rows: Arc<LayoutRows>,
-    handles: BTreeMap<u16, Arc<DriveHandle>>,
+    handles: BTreeMap<DriveNumber, Arc<DriveHandle>>,
 }
 
 impl Topology {
@@ -56,14 +57,14 @@ impl Topology {
 
 impl LayoutView {
     /// Returns the drives that have not been removed, with their numbers.
-    pub fn drives(&self) -> impl Iterator<Item = (u16, &DriveHandle)> {
+    pub fn drives(&self) -> impl Iterator<Item = (DriveNumber, &DriveHandle)> {
         self.handles
             .iter()
             .map(|(drive, handle)| (*drive, &**handle))
     }
 
     /// Returns the bytes of `STANDARD` objects that fit into the `space` of the online drives.
-    pub fn usable_bytes(&self, space: impl Fn(u16) -> Option<u64>) -> u64 {
+    pub fn usable_bytes(&self, space: impl Fn(DriveNumber) -> Option<u64>) -> u64 {
         let geometry = self.classes.standard;
         let (data, width) = (geometry.data() as u64, geometry.drives() as u64);
         // Offline drives add nothing: they may share a file system that is already counted.
@@ -73,7 +74,7 @@ impl LayoutView {
     }
 
     /// Returns the drives that are expected to be online.
-    pub fn undrained_drives(&self) -> impl Iterator<Item = (u16, &DriveHandle)> {
+    pub fn undrained_drives(&self) -> impl Iterator<Item = (DriveNumber, &DriveHandle)> {
         self.drives()
             .filter(|(drive, _)| !self.rows.is_drained(*drive))
     }
@@ -82,7 +83,7 @@ impl LayoutView {
     pub fn states(&self) -> Vec<DriveState> {
         let mut states = Vec::new();
         for (drive, handle) in self.drives() {
-            states.resize(drive.into(), DriveState::Offline);
+            states.resize(drive.index(), DriveState::Offline);
             states.push(match handle.status() {
                 Status::Online => DriveState::Online,
                 Status::Rebuilding => DriveState::Rebuilding,
@@ -100,7 +101,7 @@ impl LayoutView {
     }
 
     /// Returns whether every row of a drive can be read without it.
-    pub(crate) fn can_rebuild(&self, drive: u16) -> bool {
+    pub(crate) fn can_rebuild(&self, drive: DriveNumber) -> bool {
         self.rows.can_rebuild(&self.states(), drive)
     }
 }

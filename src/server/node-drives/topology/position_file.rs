@@ -51,7 +51,7 @@ impl Topology {
     /// Returns the path of a file beside the deployment record. It names the node as well, because
     /// nodes may share a state directory or a copy of one.
     pub(super) fn record_path(&self, kind: &str) -> Option<PathBuf> {
-        let name = format!("{kind}-{}-{}.json", self.deployment, self.node_id.as_u64());
+        let name = format!("{kind}-{}-{}.json", self.deployment, self.node_id);
         Some(self.record_dir.as_ref()?.join(name))
     }
 

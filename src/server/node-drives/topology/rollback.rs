@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use drive::{CopyFile, Drive, LocalDrive, Options, RebuildState};
 use futures_util::future::{BoxFuture, join_all};
+use types::DriveNumber;
 
 use crate::drive_handle::{DriveHandle, close, open_drive};
 use crate::topology::Topology;
@@ -122,7 +123,7 @@ fn position_to_pass(drive: &LocalDrive, seen: &[u64]) -> Option<u64> {
 }
 
 /// Returns the log positions that the other drives recorded for a drive.
-fn positions_seen_by_peers(topology: &Topology, number: u16) -> Vec<u64> {
+fn positions_seen_by_peers(topology: &Topology, number: DriveNumber) -> Vec<u64> {
     let peers = topology.handles().filter(|peer| peer.number() != number);
     let known = peers.flat_map(|peer| peer.log_positions().1);
     let known = known.filter(|(drive, _)| *drive == number);

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use support::next_tick;
 use tokio::task::spawn_blocking;
 use tokio::time::{Instant, timeout_at};
-use types::DeploymentId;
+use types::{DeploymentId, DriveNumber};
 
 use crate::drive_handle::DriveHandle;
 use crate::topology::secret::SecretLocation;
@@ -199,7 +199,7 @@ impl Topology {
 
     /// Returns the contents of `sarsen.secret` for a new local drive, if the drives are the only
     /// place for the secret. Encrypted copies follow once the root password is known.
-    pub(crate) fn initial_share_file(&self, number: u16) -> Option<Vec<u8>> {
+    pub(crate) fn initial_share_file(&self, number: DriveNumber) -> Option<Vec<u8>> {
         let holders = self.share_holders();
         let index = index_of(self.drive(number)?, &holders)?;
         let placement = self.placement(&holders);

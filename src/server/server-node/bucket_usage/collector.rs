@@ -9,11 +9,12 @@ use drive::UsageCounters;
 use futures_util::future::{BoxFuture, join, join_all};
 use maintenance::LocalCheckpoint;
 use node_drives::topology::Topology;
+use proto::Convert;
 use proto::admin::{DriveUsageRequest, DriveUsageResponse};
 use store::Store;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
-use types::{NodeId, Timestamp};
+use types::{DriveNumber, NodeId, Timestamp};
 
 use super::UsageSnapshot;
 use super::drives::{GroupUsage, report_drive_usage};
@@ -99,7 +100,8 @@ impl Collector {
         let versions = query(nodes, DriveUsageRequest::default()).await;
         nodes = versions.keys().copied().collect();
         let reporting = Vec::from_iter(versions.iter().flat_map(|(node, response)| {
-            response.drives.iter().map(|drive| (*node, drive.number))
+            let drives = response.drives.iter();
+            drives.filter_map(|drive| Some((*node, DriveNumber::from_proto(drive.number)?)))
         }));
         let groups = scope.history.plan_groups(&reporting)?;
         let versions = versions.into_iter();
@@ -315,7 +317,7 @@ mod tests {
 
     impl Leader {
         fn new() -> Self {
-            let layout = Layout::new(8, 4, 0..16);
+            let layout = Layout::new(8, 4, (0..16).map(NodeId::new));
             Self {
                 collector: Collector::default(),
                 sender: watch::Sender::new(UsageSnapshot::default()),
@@ -404,7 +406,7 @@ mod tests {
     #[tokio::test]
     async fn ignores_drives_that_lose_a_slot_during_the_round() {
         let mut leader = Leader::new();
-        leader.layout.rows[0].drives[..2].copy_from_slice(&[8, 9]);
+        leader.layout.rows[0].drives[..2].copy_from_slice(&[8, 9].map(DriveNumber::new));
         let reports = [(0, 1, 0, 5), (0, 1, 0, 5), (0, 1, 0, 10), (1, 1, 0, 20)];
         assert_eq!(leader.round(1, &reports).await, 30);
     }

@@ -14,7 +14,7 @@ use node_drives::topology::Topology;
 use proto::admin::{self as pb, BucketTotals, DriveUsageRequest, DriveUsageResponse};
 use support::tick;
 use tokio::time::{Instant, sleep};
-use types::{Slot, SlotMask};
+use types::{NamespaceId, SlotMask};
 
 /// Interval for checking whether a drive needs a full count.
 const FULL_COUNT_POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -182,8 +182,8 @@ fn read_drive(
     drive: &LocalDrive,
     request: &DriveUsageRequest,
 ) -> impl Future<Output = (pb::UsageDrive, Vec<(u32, DriveUsage)>)> + use<> {
-    let number = drive.identity().number.into();
-    let mut by_namespace: BTreeMap<u16, (Vec<u32>, Vec<SlotMask>)> = BTreeMap::new();
+    let number = drive.identity().number.as_u16().into();
+    let mut by_namespace: BTreeMap<NamespaceId, (Vec<u32>, Vec<SlotMask>)> = BTreeMap::new();
     for (index, group) in (0..).zip(&request.groups) {
         if group.drives.contains(&number)
             && let Some(namespace) = decode_namespace(group.namespace)
@@ -221,9 +221,9 @@ fn read_drive(
     }
 }
 
-fn decode_namespace(namespace: u32) -> Option<u16> {
-    let namespace = u16::try_from(namespace).ok();
-    namespace.filter(|namespace| *namespace < Slot::NAMESPACES)
+fn decode_namespace(namespace: u32) -> Option<NamespaceId> {
+    let namespace = u16::try_from(namespace).ok().map(NamespaceId::new);
+    namespace.filter(|namespace| namespace.is_valid())
 }
 
 /// Returns the result of an optional read, or nothing if it fails.

@@ -12,7 +12,7 @@ use layout::{Layout, PositionState};
 use parking_lot::Mutex;
 use proto::admin as pb;
 use tokio::time::Instant;
-use types::{NodeId, SlotMask};
+use types::{DriveNumber, NamespaceId, NodeId, SlotMask};
 
 /// The drives that a group should have. The median of three ignores one stale drive.
 const DRIVES_PER_GROUP: usize = 3;
@@ -21,15 +21,15 @@ const DRIVES_PER_GROUP: usize = 3;
 const SETTLE_TIME: Duration = Duration::from_secs(15);
 
 /// A node, and the number of one of its drives.
-type NodeDrive = (NodeId, u32);
+type NodeDrive = (NodeId, DriveNumber);
 
 /// The slots in whose rows each drive has a serving position.
 #[derive(Debug, Clone, Default)]
 pub(super) struct ServedSlots {
     /// By namespace and drive number.
-    by_drive: BTreeMap<(u16, u32), SlotMask>,
+    by_drive: BTreeMap<(NamespaceId, DriveNumber), SlotMask>,
     /// The namespaces, each with its slots that can contain data.
-    in_use: Vec<(u16, SlotMask)>,
+    in_use: Vec<(NamespaceId, SlotMask)>,
 }
 
 impl ServedSlots {
@@ -42,7 +42,7 @@ impl ServedSlots {
             for (slot, row) in rows.slots() {
                 for (position, drive) in row.drives.iter().enumerate() {
                     if row.state(position) == PositionState::Serving {
-                        let slots = served.by_drive.entry((namespace, (*drive).into()));
+                        let slots = served.by_drive.entry((namespace, *drive));
                         slots.or_default().insert(slot);
                     }
                 }
@@ -51,7 +51,7 @@ impl ServedSlots {
         served
     }
 
-    pub(super) fn get(&self, namespace: u16, drive: u32) -> SlotMask {
+    pub(super) fn get(&self, namespace: NamespaceId, drive: DriveNumber) -> SlotMask {
         let slots = self.by_drive.get(&(namespace, drive));
         slots.copied().unwrap_or_default()
     }
@@ -137,7 +137,7 @@ impl PositionHistory {
 /// Some slots of a namespace, and drives that serve all of them.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct SlotGroup {
-    pub(super) namespace: u16,
+    pub(super) namespace: NamespaceId,
     pub(super) slots: SlotMask,
     pub(super) drives: Vec<NodeDrive>,
     /// If `false`, the drives have just received the slots, and lagging counters are unusable.
@@ -158,9 +158,13 @@ impl SlotGroup {
 
     pub(super) fn to_proto(&self) -> pb::SlotGroup {
         pb::SlotGroup {
-            namespace: self.namespace.into(),
+            namespace: self.namespace.as_u16().into(),
             slots: self.slots.to_bytes().to_vec().into(),
-            drives: self.drives.iter().map(|(_, drive)| *drive).collect(),
+            drives: self
+                .drives
+                .iter()
+                .map(|(_, drive)| drive.as_u16().into())
+                .collect(),
         }
     }
 }
@@ -200,7 +204,7 @@ mod tests {
     use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 
     use layout::{Arrival, ArrivalPhase, Previous};
-    use types::Slot;
+    use types::{Epoch, Slot};
 
     use super::*;
 
@@ -210,14 +214,12 @@ mod tests {
 
     fn all_drives(layout: &Layout) -> Vec<NodeDrive> {
         let drives = layout.present_drives();
-        drives
-            .map(|(drive, entry)| (NodeId::new(entry.node), drive.into()))
-            .collect()
+        drives.map(|(drive, entry)| (entry.node, drive)).collect()
     }
 
     #[test]
     fn new_layout_has_one_group_of_all_reporting_drives_per_distinct_row() {
-        let layout = Layout::new(8, 4, (0..4).cycle().take(16));
+        let layout = Layout::new(8, 4, (0..4).map(NodeId::new).cycle().take(16));
         let (history, drives) = (history_of(&layout), all_drives(&layout));
         let groups = history.plan_groups(&drives[1..]).unwrap();
         let sizes = groups
@@ -230,19 +232,23 @@ mod tests {
 
     #[test]
     fn change_of_width_counts_remaining_slots_in_both_namespaces() {
-        let mut layout = Layout::new(4, 2, 0..4);
-        layout.namespace = 1;
+        let mut layout = Layout::new(4, 2, (0..4).map(NodeId::new));
+        layout.namespace = NamespaceId::new(1);
         layout.previous = Some(Previous {
-            rows: Layout::new(2, 1, 0..2).rows,
+            rows: Layout::new(2, 1, (0..2).map(NodeId::new)).rows,
             is_started: true,
-            remaining: [3, 7].into(),
+            remaining: [3, 7].map(Slot::new).into(),
             ..Previous::default()
         });
         let (history, drives) = (history_of(&layout), all_drives(&layout));
         let groups = history.plan_groups(&drives).unwrap();
-        let sizes = groups
-            .iter()
-            .map(|group| (group.namespace, group.slots.len(), group.drives.len()));
+        let sizes = groups.iter().map(|group| {
+            (
+                group.namespace.as_u16(),
+                group.slots.len(),
+                group.drives.len(),
+            )
+        });
         assert_eq!(Vec::from_iter(sizes), [(0, 2, 2), (1, 1024, 4)]);
         assert_eq!(history.plan_groups(&drives[2..]), None);
     }
@@ -250,20 +256,24 @@ mod tests {
     #[test]
     fn served_slots_are_computed_once_per_layout() {
         let cache = ServedSlotsCache::default();
-        let layout = Layout::new(2, 1, 0..2).into();
+        let layout = Layout::new(2, 1, (0..2).map(NodeId::new)).into();
         assert!(Arc::ptr_eq(&cache.get(&layout), &cache.get(&layout)));
-        let changed = cache.get(&Layout::new(2, 1, 0..4).into());
-        assert_eq!(changed.get(0, 3).len(), 512);
+        let changed = cache.get(&Layout::new(2, 1, (0..4).map(NodeId::new)).into());
+        assert_eq!(
+            changed.get(NamespaceId::ZERO, DriveNumber::new(3)).len(),
+            512
+        );
     }
 
     #[test]
     fn random_rows_are_covered_exactly_once_by_three_nodes() {
         for (width, nodes, drives, max_groups) in [(4, 5, 5, 4), (16, 5, 20, 12), (16, 8, 128, 270)]
         {
-            let mut layout = Layout::new(width, 2, (0..nodes).cycle().take(drives));
+            let mut layout =
+                Layout::new(width, 2, (0..nodes).map(NodeId::new).cycle().take(drives));
             let hasher = BuildHasherDefault::<DefaultHasher>::default();
             for (slot, row) in layout.rows.iter_mut().enumerate() {
-                row.drives = (0..).take(drives).collect();
+                row.drives = DriveNumber::all().take(drives).collect();
                 row.drives
                     .sort_by_cached_key(|drive| hasher.hash_one((slot, *drive)));
                 row.drives.truncate(width.into());
@@ -288,7 +298,7 @@ mod tests {
 
     #[test]
     fn target_of_move_reports_only_once_it_has_settled_or_is_needed() {
-        let mut layout = Layout::new(2, 1, 0..4);
+        let mut layout = Layout::new(2, 1, (0..4).map(NodeId::new));
         let (mut history, drives) = (history_of(&layout), all_drives(&layout));
         let start = Instant::now();
         let mut plan = |layout: &Layout, periods: u32, reporting: &[_]| {
@@ -301,11 +311,11 @@ mod tests {
             Some((BTreeSet::from_iter(group.drives), group.is_settled))
         };
         let without_peer = [drives[0], drives[2], drives[3]];
-        layout.rows[0].drives[0] = 2;
+        layout.rows[0].drives[0] = DriveNumber::new(2);
         let arrival = Arrival {
-            since: 1,
+            since: Epoch::from_u64(1),
             phase: ArrivalPhase::Rebuilding,
-            sources: [(0, false)].into(),
+            sources: [(DriveNumber::new(0), false)].into(),
         };
         layout.rows[0].arrivals.insert(0, arrival);
         assert_eq!(plan(&layout, 0, &without_peer), None);

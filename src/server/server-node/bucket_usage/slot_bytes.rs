@@ -3,8 +3,9 @@
 use futures_util::future::BoxFuture;
 use layout::Layout;
 use node_drives::topology::Topology;
+use proto::Convert;
 use proto::admin::{DriveUsageRequest, UsageDrive};
-use types::SlotMask;
+use types::{DriveNumber, SlotMask};
 
 use super::collector::{live_peers, query_nodes};
 use super::groups::ServedSlots;
@@ -31,7 +32,7 @@ pub fn bytes_per_position<'a>(
 ) -> BoxFuture<'a, Result<Vec<u64>, UnknownSlotUsage>> {
     Box::pin(async move {
         let request = DriveUsageRequest {
-            stored_bytes_namespace: Some(layout.namespace.into()),
+            stored_bytes_namespace: Some(layout.namespace.as_u16().into()),
             ..DriveUsageRequest::default()
         };
         let responses =
@@ -43,7 +44,12 @@ pub fn bytes_per_position<'a>(
 
 fn median_by_slot(layout: &Layout, drives: &[UsageDrive]) -> Result<Vec<u64>, UnknownSlotUsage> {
     let served = ServedSlots::new(layout);
-    let slots_of = |drive: &UsageDrive| served.get(layout.namespace, drive.number);
+    let slots_of = |drive: &UsageDrive| {
+        let number = DriveNumber::from_proto(drive.number);
+        number
+            .map(|number| served.get(layout.namespace, number))
+            .unwrap_or_default()
+    };
     let drives = Vec::from_iter(drives.iter().map(|drive| (slots_of(drive), drive)));
     let medians = SlotMask::all().iter().map(|slot| {
         let members = drives.iter().filter(|(slots, _)| slots.contains(slot));
@@ -60,12 +66,14 @@ fn median_by_slot(layout: &Layout, drives: &[UsageDrive]) -> Result<Vec<u64>, Un
 
 #[cfg(test)]
 mod tests {
+    use types::{NamespaceId, NodeId};
+
     use super::*;
 
     #[test]
     fn slot_size_is_median_of_its_row_and_ignores_leftovers() {
-        let mut layout = Layout::new(3, 1, 0..6);
-        layout.namespace = 2;
+        let mut layout = Layout::new(3, 1, (0..6).map(NodeId::new));
+        layout.namespace = NamespaceId::new(2);
         let drives = [(0, 99), (1, 0), (2, 10), (3, 20)].map(|(number, bytes)| UsageDrive {
             number,
             stored_bytes: vec![bytes; 1024],

@@ -114,7 +114,7 @@ impl<S: Service> Ports<S> {
 /// Returns this node's number in the drive arguments.
 pub(super) async fn configured_id(config: &Config, interfaces: &[IpAddr]) -> Result<NodeId, Error> {
     Ok(match config.nodes.len() {
-        ..2 => NodeId::new(SINGLE_NODE_ID),
+        ..2 => SINGLE_NODE_ID,
         _ => find_local_node(&config.nodes, &config.address, interfaces).await?,
     })
 }

@@ -7,7 +7,7 @@ use cluster_state::{
 };
 use drive::{Drive, Identity as DriveIdentity, MemoryDrive};
 use http::{HeaderMap, HeaderValue, Method};
-use types::{DeploymentId, DriveId};
+use types::{DeploymentId, DriveId, DriveNumber, Epoch, NodeId};
 
 use super::*;
 
@@ -27,7 +27,7 @@ fn drive(set: u16) -> Arc<dyn Drive> {
     let identity = DriveIdentity {
         deployment: DeploymentId::from_bytes([7; 16]),
         drive: DriveId::from_bytes([1; 16]),
-        number: set,
+        number: DriveNumber::new(set),
     };
     Arc::new(MemoryDrive::new(identity, u64::from(set)))
 }
@@ -35,8 +35,11 @@ fn drive(set: u16) -> Arc<dyn Drive> {
 /// Returns an in-memory IAM with root and the user `eve`, who has the `readwrite` policy.
 async fn new_iam() -> Iam {
     let secret = ClusterSecret::generate().unwrap();
-    let cluster_state =
-        ClusterState::open(ClusterStateConfig::single_node(vec![drive(0)], secret, 1));
+    let cluster_state = ClusterState::open(ClusterStateConfig::single_node(
+        vec![drive(0)],
+        secret,
+        NodeId::new(1),
+    ));
     let cluster_state = cluster_state.await.unwrap();
     cluster_state
         .wait_ready(Duration::from_secs(10))
@@ -150,7 +153,7 @@ async fn service_account_is_rejected_after_expiry() {
         name: String::new(),
         description: String::new(),
         federated: None,
-        revision: 0,
+        revision: Epoch::ZERO,
     };
     for (name, owner) in [("of-eve", Some("eve")), ("of-root", None)] {
         let key = Box::new(key(name, owner));

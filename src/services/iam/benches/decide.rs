@@ -19,7 +19,7 @@ use drive::{Drive, Identity, MemoryDrive};
 use http::{HeaderMap, HeaderValue, Method};
 use iam::{Iam, RequestContext};
 use s3_types::Domains;
-use types::{BucketName, DeploymentId, DriveId, ObjectKey, Timestamp};
+use types::{BucketName, DeploymentId, DriveId, DriveNumber, NodeId, ObjectKey, Timestamp};
 
 const POLICIES: usize = 10;
 const STATEMENTS: usize = 100;
@@ -37,11 +37,15 @@ async fn open_cluster_state() -> Arc<ClusterState> {
     let identity = Identity {
         deployment: DeploymentId::from_bytes([7; 16]),
         drive: DriveId::from_bytes([1; 16]),
-        number: 0,
+        number: DriveNumber::new(0),
     };
     let drive = Arc::new(MemoryDrive::new(identity, 0)) as Arc<dyn Drive>;
     let secret = ClusterSecret::generate().expect("randomness");
-    let cluster_state = ClusterState::open(ClusterStateConfig::single_node(vec![drive], secret, 1));
+    let cluster_state = ClusterState::open(ClusterStateConfig::single_node(
+        vec![drive],
+        secret,
+        NodeId::new(1),
+    ));
     let cluster_state = cluster_state.await.expect("in-memory cluster state");
     let ready = cluster_state.wait_ready(Duration::from_secs(10));
     ready.await.expect("a single node elects itself");

@@ -12,6 +12,7 @@ use futures_util::future::BoxFuture;
 use layout::{Layout, LayoutChange};
 use store::{Mover, Store};
 use tokio::time::Instant;
+use types::Epoch;
 
 use super::Agent;
 
@@ -55,7 +56,7 @@ impl Agent {
             if saved.is_none()
                 && let Some(loaded) = load_newest(&self.store.mover()).await
             {
-                *saved = Some(loaded.as_ref().map_or(0, |copy| copy.revision));
+                *saved = Some(loaded.as_ref().map_or(Epoch::ZERO, |copy| copy.revision));
                 newest = newest
                     .into_iter()
                     .chain(loaded.map(Shared::from))
@@ -88,7 +89,7 @@ impl Agent {
         }
     }
 
-    async fn report(&self, revision: u64) -> Option<()> {
+    async fn report(&self, revision: Epoch) -> Option<()> {
         self.save(revision).await?;
         self.wait_until_enforced(revision).await?;
         self.propose(LayoutChange::Stored {
@@ -102,7 +103,7 @@ impl Agent {
     /// Ensures that a local drive has this revision or a later one.
     ///
     /// Fails if the cluster state is read-only, because its last entries may be uncommitted.
-    pub(super) async fn save(&self, revision: u64) -> Option<()> {
+    pub(super) async fn save(&self, revision: Epoch) -> Option<()> {
         if self.cluster_state.is_read_only() {
             return None;
         }
@@ -112,7 +113,7 @@ impl Agent {
             let state = self.cluster_state.view();
             let layout = Some(&state.layout).filter(|layout| layout.revision >= revision)?;
             // Unchanged rows follow from the drive arguments.
-            let is_saved = layout.plan_revision == 0
+            let is_saved = layout.plan_revision == Epoch::ZERO
                 || self
                     .store
                     .mover()

@@ -10,7 +10,7 @@ use layout::{LayoutChange, RowRef, Step};
 use store::{MOVE_CONCURRENCY_MAX, Mover, Purge, Route, Transfer, TransferKind};
 use support::Backoff;
 use tokio::time::{Instant, sleep};
-use types::{Epoch, Slot, SlotMask};
+use types::{DriveNumber, Epoch, NamespaceId, Slot, SlotMask};
 
 use super::{Agent, awaits_purge};
 use crate::runner::move_share::KEYS_MIN;
@@ -33,7 +33,7 @@ const MERGE_RETRY_DELAY_MAX: Duration = Duration::from_hours(30 * 24);
 
 impl Agent {
     /// Runs transfers from a drive until it has none that can start.
-    pub(super) async fn run_transfers(&self, source: u16) {
+    pub(super) async fn run_transfers(&self, source: DriveNumber) {
         let mut backoff = Backoff::new(RETRY_DELAY_MIN, RETRY_DELAY_MAX);
         let mut merge_backoff = Backoff::new(RETRY_DELAY_MIN, MERGE_RETRY_DELAY_MAX);
         let mut next_merge = Instant::now();
@@ -66,7 +66,7 @@ impl Agent {
         }
     }
 
-    fn log_failure(&self, drive: u16, error: &str) {
+    fn log_failure(&self, drive: DriveNumber, error: &str) {
         tracing::warn!(
             drive = self.store.mover().endpoint(drive),
             error,
@@ -75,7 +75,7 @@ impl Agent {
     }
 
     /// Puts the positions back into service that no transfer is working on.
-    async fn clean_up(&self, source: u16) {
+    async fn clean_up(&self, source: DriveNumber) {
         let steps = self
             .view(&self.cluster_state.view())
             .map(|(view, _)| view.cleanup_steps(source));
@@ -89,7 +89,7 @@ impl Agent {
     /// merges from other drives.
     fn next_routes(
         &self,
-        source: u16,
+        source: DriveNumber,
         last_slot: Option<Slot>,
         next_merge: Instant,
     ) -> Option<(Mover, TransferKind, BTreeMap<Slot, Route>)> {
@@ -103,20 +103,17 @@ impl Agent {
             candidates.reverse();
         }
         let (kind, mut due) = candidates.into_iter().find(|(_, due)| !due.is_empty())?;
-        due.retain(|(at, _)| !view.is_merging(Slot::new(at.slot)));
-        if due
-            .iter()
-            .any(|(at, _)| Some(Slot::new(at.slot)) > last_slot)
-        {
-            due.retain(|(at, _)| Some(Slot::new(at.slot)) > last_slot);
+        due.retain(|(at, _)| !view.is_merging(at.slot));
+        if due.iter().any(|(at, _)| Some(at.slot) > last_slot) {
+            due.retain(|(at, _)| Some(at.slot) > last_slot);
         }
-        let route = |(at, target): (RowRef, u16)| {
+        let route = |(at, target): (RowRef, DriveNumber)| {
             (
-                Slot::new(at.slot),
+                at.slot,
                 Route {
                     position: at.position,
                     target,
-                    fence: Epoch::from_u64(at.fence),
+                    fence: at.fence,
                 },
             )
         };
@@ -130,7 +127,7 @@ impl Agent {
         ))
     }
 
-    async fn mirror(&self, source: u16, transfer: &mut Transfer) -> Option<Epoch> {
+    async fn mirror(&self, source: DriveNumber, transfer: &mut Transfer) -> Option<Epoch> {
         for round in 0..ROUNDS_MAX {
             self.start_round(Step::Copy, row_refs(transfer), transfer)
                 .await?;
@@ -155,13 +152,13 @@ impl Agent {
         // Requests are waiting, so this round is neither throttled nor paused.
         transfer.set_concurrency(MOVE_CONCURRENCY_MAX);
         while transfer.step().await {}
-        self.save(vacated.as_u64()).await?;
+        self.save(vacated).await?;
         transfer.finish().await;
         self.propose_step(Step::FinishCopy, row_refs(transfer))
             .await
     }
 
-    async fn merge(&self, source: u16, transfer: &mut Transfer) -> Option<Epoch> {
+    async fn merge(&self, source: DriveNumber, transfer: &mut Transfer) -> Option<Epoch> {
         self.start_round(Step::StartMerge(source), row_refs(transfer), transfer)
             .await?;
         let work = Work::Round(transfer, MOVE_CONCURRENCY_MAX);
@@ -178,7 +175,7 @@ impl Agent {
         transfer: &mut Transfer,
     ) -> Option<Epoch> {
         let epoch = self.propose_step(step, rows).await?;
-        self.wait_until_enforced(epoch.as_u64()).await?;
+        self.wait_until_enforced(epoch).await?;
         let state = self.cluster_state.view();
 
         let started = transfer.routes().iter().filter(|(slot, route)| {
@@ -187,7 +184,7 @@ impl Agent {
                 Step::StartMerge(_) => row.drive_at(route.position),
                 _ => row.transfer.and(row.moves.first()).map(|next| next.target),
             };
-            row.fence == epoch.as_u64() && target == Some(route.target)
+            row.fence == epoch && target == Some(route.target)
         });
         let slots = started.map(|(slot, _)| *slot).collect();
         transfer.start_round(slots, epoch).await;
@@ -195,11 +192,11 @@ impl Agent {
     }
 
     /// Deletes the slots from which a drive has been released.
-    pub(super) async fn purge_released(&self, drive: u16) -> Option<Epoch> {
+    pub(super) async fn purge_released(&self, drive: DriveNumber) -> Option<Epoch> {
         let state = self.cluster_state.view();
         let (view, _) = self.view(&state)?;
         let slots = Some(Vec::from_iter(view.releases(drive))).filter(|slots| !slots.is_empty())?;
-        let mask = slots.iter().map(|(slot, _)| Slot::new(*slot)).collect();
+        let mask = slots.iter().map(|(slot, _)| *slot).collect();
         let namespace = state.layout.namespace;
         self.purge(JobKind::Relocation, &state, drive, namespace, mask)
             .await?;
@@ -208,7 +205,7 @@ impl Agent {
 
     /// Deletes what a drive still has in retired namespaces. The drive itself records that it has done
     /// so, because it may be offline for longer than any change takes.
-    pub(super) async fn purge_retired(&self, drive: u16) -> Option<()> {
+    pub(super) async fn purge_retired(&self, drive: DriveNumber) -> Option<()> {
         let (state, mover) = (self.cluster_state.view(), self.store.mover());
         if !state.layout.is_confirmed(state.generation)
             || mover.drive_status(drive) == Status::ReadOnly
@@ -244,7 +241,7 @@ impl Agent {
     }
 
     /// Deletes the slots that an admitted drive does not hold. See [`awaits_purge`].
-    pub(super) async fn purge_unassigned(&self, drive: u16) -> Option<()> {
+    pub(super) async fn purge_unassigned(&self, drive: DriveNumber) -> Option<()> {
         let (state, mover) = (self.cluster_state.view(), self.store.mover());
         let is_writable = !matches!(
             mover.drive_status(drive),
@@ -257,7 +254,7 @@ impl Agent {
             self.purge(JobKind::Heal, &state, drive, namespace, slots)
                 .await?;
         }
-        mover.set_purged_admission(drive, state.admission_epoch(drive).as_u64());
+        mover.set_purged_admission(drive, state.admission_epoch(drive));
         Some(())
     }
 
@@ -266,17 +263,17 @@ impl Agent {
         &self,
         kind: JobKind,
         state: &State,
-        drive: u16,
-        namespace: u16,
+        drive: DriveNumber,
+        namespace: NamespaceId,
         slots: SlotMask,
     ) -> Option<()> {
         let revision = state.layout.revision;
         // The drive must reject requests for these slots from now on, even after a restore.
         self.wait_until_enforced(revision).await?;
         self.save(revision).await?;
-        let grants = state.leases.iter().map(|lease| lease.epoch());
+        let grants = state.leases.iter().map(|lease| lease.grant_epoch);
         let fence = grants
-            .fold(Epoch::from_u64(revision), Epoch::max)
+            .fold(revision, Epoch::max)
             .max(state.membership_epoch());
         let mover = self.store.mover();
         let mut purge = mover.purge(drive, namespace, slots, fence)?;
@@ -293,7 +290,7 @@ impl Agent {
     }
 
     /// Runs `work` within the budget of background jobs. Returns the error that ended a purge.
-    async fn run_job(&self, kind: JobKind, drive: u16, work: Work<'_>) -> Option<String> {
+    async fn run_job(&self, kind: JobKind, drive: DriveNumber, work: Work<'_>) -> Option<String> {
         let mut error = None;
         let job = DriveJob {
             agent: self,
@@ -310,9 +307,9 @@ impl Agent {
 
 fn row_refs(transfer: &Transfer) -> Vec<RowRef> {
     let refer = |(slot, route): (&Slot, &Route)| RowRef {
-        slot: slot.number(),
+        slot: *slot,
         position: route.position,
-        fence: route.fence.as_u64(),
+        fence: route.fence,
     };
     transfer.routes().iter().map(refer).collect()
 }
@@ -325,7 +322,7 @@ enum Work<'a> {
 
 struct DriveJob<'a> {
     agent: &'a Agent,
-    drive: u16,
+    drive: DriveNumber,
     work: Work<'a>,
     error: &'a mut Option<String>,
 }

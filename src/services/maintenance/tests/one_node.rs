@@ -64,7 +64,7 @@ async fn start_node(
     leaseholders: Arc<dyn ForwardTransport>,
 ) -> (Arc<ClusterState>, Arc<Store>) {
     let deployment = DeploymentId::from_bytes([7; 16]);
-    let layout = layout::Layout::new(4, 2, [1; 4]);
+    let layout = layout::Layout::new(4, 2, [1; 4].map(NodeId::new));
     let config = StoreConfig {
         deployment,
         drives: as_dyn_drives(drives),
@@ -80,7 +80,7 @@ async fn start_node(
     let config = ClusterStateConfig::single_node(
         as_dyn_drives(drives),
         ClusterSecret::generate().unwrap(),
-        1,
+        NodeId::new(1),
     );
     let cluster_state = ClusterState::open(config).await.unwrap();
     cluster_state
@@ -98,7 +98,7 @@ async fn start_node(
     };
     cluster_state.propose(bootstrap).await.unwrap();
     let grant = Command::GrantAllSlots {
-        node: 1,
+        node: NodeId::new(1),
         incarnation: 1,
     };
     cluster_state.propose(grant).await.unwrap();
@@ -186,10 +186,10 @@ async fn deleting_bucket_accepts_writes_only_under_older_leases() {
     let bucket = cluster_state.view().buckets.get("abc").unwrap().id();
     let id = bucket.as_u64();
     let closed = cluster_state.propose(Command::BeginDeleteBucket { name: name(), id });
-    let since = closed.await.unwrap().as_u64();
+    let since = closed.await.unwrap();
     let newer = cluster_state
         .propose(Command::GrantAllSlots {
-            node: 1,
+            node: NodeId::new(1),
             incarnation: 2,
         })
         .await

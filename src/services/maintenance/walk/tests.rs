@@ -4,7 +4,10 @@ use std::sync::Arc;
 use bytes::Bytes;
 use drive::{Drive, Identity, MemoryDrive};
 use store::{Preconditions, PutParams, Store, StoreConfig, StoreServices, Versioning};
-use types::{BucketId, DeploymentId, DriveId, Epoch, ObjectKey, Slot, StorageClass, Timestamp};
+use types::{
+    BucketId, DeploymentId, DriveId, DriveNumber, Epoch, NodeId, ObjectKey, Slot, StorageClass,
+    Timestamp,
+};
 
 use super::versions::VersionCursor;
 use super::*;
@@ -64,14 +67,14 @@ async fn store_with(keys: &[&str]) -> Store {
         let identity = Identity {
             deployment,
             drive: DriveId::from_bytes([index; 16]),
-            number: index.into(),
+            number: DriveNumber::new(index.into()),
         };
         Arc::new(MemoryDrive::new(identity, index.into())) as Arc<dyn Drive>
     };
     let config = StoreConfig {
         deployment,
         drives: (0..4).map(drive).collect(),
-        layout: &layout::Layout::new(4, 2, [1; 4]),
+        layout: &layout::Layout::new(4, 2, [1; 4].map(NodeId::new)),
         parity: placement::ConfiguredParity::default(),
         membership: Epoch::default(),
     };

@@ -5,13 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use admin_types::standby::SiteProgress;
 use cluster_state::State;
 use serde::{Deserialize, Serialize};
+use types::{Epoch, Slot};
 
 /// What one node has yet to send to the standby.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct StandbyQueue {
     /// The slots whose entries the node has loaded, with the epochs of their leases.
-    pub(crate) leases: Vec<(u16, u64)>,
+    pub(crate) leases: Vec<(Slot, Epoch)>,
     pub(crate) pending: u64,
     /// The time of its oldest undelivered change, in Unix milliseconds.
     pub(crate) oldest_ms: Option<u64>,
@@ -24,7 +25,7 @@ pub(crate) struct StandbyQueue {
 /// Returns whether each slot was reported under its current lease.
 pub(crate) fn covers_all_slots(queues: &[StandbyQueue], state: &State) -> bool {
     let loaded: BTreeSet<_> = queues.iter().flat_map(|queue| &queue.leases).collect();
-    let mut leases = (0..).zip(state.leases.iter().map(|lease| lease.epoch().as_u64()));
+    let mut leases = Slot::all().zip(state.leases.iter().map(|lease| lease.grant_epoch));
     !state.leases.is_empty() && leases.all(|lease| loaded.contains(&lease))
 }
 

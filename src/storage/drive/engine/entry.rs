@@ -253,11 +253,13 @@ fn decode_slot_entry(kind: u8, entry: &[u8]) -> Option<Entry<'_>> {
 
 #[cfg(test)]
 mod tests {
+    use types::NamespaceId;
+
     use super::*;
 
     #[test]
     fn every_entry_kind_round_trips() {
-        let slot = Slot::new(77).in_namespace(5);
+        let slot = Slot::new(77).in_namespace(NamespaceId::new(5));
         let watermark = CommitWatermark {
             slot,
             epoch: Epoch::new(0, 3),

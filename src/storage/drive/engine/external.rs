@@ -12,7 +12,7 @@ use std::sync::atomic::Ordering;
 use bytes::Bytes;
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
-use types::DriveId;
+use types::{DriveId, DriveNumber};
 
 use super::checkpoint::{runs_directory, sync_directory};
 use super::compactor::run_job;
@@ -352,7 +352,7 @@ fn kv_identity(drive: &DriveFormat, id: DriveId) -> Identity {
     Identity {
         deployment: drive.identity.deployment,
         drive: id,
-        number: u16::MAX,
+        number: DriveNumber::new(u16::MAX),
     }
 }
 

@@ -241,7 +241,7 @@ pub(super) fn decode_seqs(key: &[u8]) -> Option<(SequenceNumber, SequenceNumber)
 
 #[cfg(test)]
 pub(super) mod tests {
-    use types::Epoch;
+    use types::{Epoch, NamespaceId};
 
     use super::*;
 
@@ -311,7 +311,7 @@ pub(super) mod tests {
             });
         }
         for header in headers {
-            let bytes = encode_header(&header, Slot::new(1023).in_namespace(63));
+            let bytes = encode_header(&header, Slot::new(1023).in_namespace(NamespaceId::new(63)));
             let location = LogLocation {
                 segment: 1 << 40,
                 offset: 4096,
@@ -324,7 +324,7 @@ pub(super) mod tests {
             key.extend(header.seq.to_bytes().map(|byte| !byte));
             let expected = IndexValue {
                 header,
-                slot: Slot::new(1023).in_namespace(63),
+                slot: Slot::new(1023).in_namespace(NamespaceId::new(63)),
                 location,
             };
             assert_eq!(decode_value(&key, &value), Some(expected));

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use support::IoOwner;
 use tokio::sync::oneshot;
 use tokio::time::timeout;
-use types::{DataId, Epoch, SequenceNumber, SlotMask};
+use types::{DataId, DriveNumber, Epoch, NamespaceId, SequenceNumber, SlotMask};
 
 use super::checkpoint::Checkpointer;
 use super::committer::Committer;
@@ -242,7 +242,7 @@ impl LocalDrive {
     /// of its index, or whose counters have another version.
     pub fn usage(
         &self,
-        namespace: u16,
+        namespace: NamespaceId,
         buckets: Range<u64>,
         masks: Vec<SlotMask>,
     ) -> DriveFuture<Option<Vec<DriveUsage>>> {
@@ -251,7 +251,7 @@ impl LocalDrive {
 
     /// Estimates the bytes that the records and shards of `namespace` take, by slot. The last few
     /// seconds of writes may be missing. Returns `None` when [`Self::usage`] does.
-    pub fn stored_bytes_by_slot(&self, namespace: u16) -> DriveFuture<Option<Vec<u64>>> {
+    pub fn stored_bytes_by_slot(&self, namespace: NamespaceId) -> DriveFuture<Option<Vec<u64>>> {
         self.submit_read(move |shared| usage::read_stored_bytes(shared, namespace))
     }
 
@@ -949,7 +949,7 @@ impl Drive for LocalDrive {
         })
     }
 
-    fn log_positions(&self) -> (u64, Vec<(u16, u64)>) {
+    fn log_positions(&self) -> (u64, Vec<(DriveNumber, u64)>) {
         let position = self.shared.position.load(Ordering::Acquire);
         let mut peers = known_positions(&self.shared.peers.lock());
         peers.extend(self.shared.gaps.superseded());

@@ -10,7 +10,7 @@ use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use parking_lot::Mutex;
-use types::Timestamp;
+use types::{DriveNumber, Timestamp};
 
 use super::batch::MAX_PEERS;
 use super::entry::RebuildState;
@@ -40,7 +40,7 @@ pub(super) struct LogGaps {
     own: Mutex<VecDeque<Range<u64>>>,
     /// The last position of a peer before each of its gaps. The log stores only the highest one, so
     /// the peer's node might otherwise never see it.
-    superseded: Mutex<VecDeque<(u16, u64)>>,
+    superseded: Mutex<VecDeque<(DriveNumber, u64)>>,
 }
 
 impl LogGaps {
@@ -67,7 +67,7 @@ impl LogGaps {
     }
 
     /// Returns the retained positions of peers, by drive number.
-    pub(super) fn superseded(&self) -> Vec<(u16, u64)> {
+    pub(super) fn superseded(&self) -> Vec<(DriveNumber, u64)> {
         self.superseded.lock().iter().copied().collect()
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::{ControlFlow, RangeBounds};
 
-use types::RecordKind;
+use types::{NamespaceId, RecordKind};
 
 use super::entry::{self, Entry};
 use super::index_value::decode_header;
@@ -74,7 +74,9 @@ pub(super) fn assess(
         read.map_err(|error| from_io(&error))?;
     }
     let keys = unindexed.into_values().flatten();
-    let mut objects: Vec<RecordKey> = keys.map(|key| key.in_namespace(0)).collect();
+    let mut objects: Vec<RecordKey> = keys
+        .map(|key| key.in_namespace(NamespaceId::ZERO))
+        .collect();
     objects.retain(|record_key| record_key.space() == KeySpace::Objects);
     objects.sort_unstable();
     objects.dedup();

@@ -333,6 +333,8 @@ impl ManifestStore {
 
 #[cfg(test)]
 mod tests {
+    use types::DriveNumber;
+
     use super::*;
     use crate::encryption::tests::keys;
     use crate::files::TempDir;
@@ -348,7 +350,7 @@ mod tests {
             complete: 6,
         });
         watermarks.raise_floor(slot, Epoch::new(1, 2));
-        watermarks.record_peer(3, 99);
+        watermarks.record_peer(DriveNumber::new(3), 99);
         Manifest {
             generation,
             rebuild_state: RebuildState::Rebuilding,

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use types::{DataLocation, Slot};
+use types::{DataLocation, NamespaceId, Slot};
 
 use super::summaries::MIN_ENTRIES;
 use super::tests::{SLOT, commit, formatted_dir, identity, put, runtime, seq_at, test_key};
@@ -229,7 +229,7 @@ fn drive_reports_no_watermarks_while_rebuilding_or_without_its_files() {
 fn summary_covers_each_namespace_separately() {
     let dir = formatted_dir();
     let view = |drive: &Arc<LocalDrive>, namespace| {
-        NamespaceView(Arc::<LocalDrive>::clone(drive), namespace)
+        NamespaceView(Arc::<LocalDrive>::clone(drive), NamespaceId::new(namespace))
     };
     let drive = Arc::new(open(dir.path()));
     put_inline(&view(&drive, 1), 500);

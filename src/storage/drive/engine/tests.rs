@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use types::{
-    BucketId, DataId, DataLocation, DeploymentId, DriveId, Epoch, Etag, Geometry, ObjectKey,
-    RecordHeader, RecordKind, SequenceNumber, Slot, StorageClass, Timestamp, VersionId,
+    BucketId, DataId, DataLocation, DeploymentId, DriveId, DriveNumber, Epoch, Etag, Geometry,
+    ObjectKey, RecordHeader, RecordKind, SequenceNumber, Slot, StorageClass, Timestamp, VersionId,
 };
 
 use super::{LocalDrive, Options};
@@ -30,7 +30,7 @@ pub(super) fn identity() -> Identity {
     Identity {
         deployment: DeploymentId::from_bytes([1; 16]),
         drive: DriveId::from_bytes([2; 16]),
-        number: 0,
+        number: DriveNumber::new(0),
     }
 }
 

@@ -18,6 +18,7 @@ use std::time::{Duration, Instant};
 
 use parking_lot::Mutex;
 use tokio::sync::oneshot;
+use types::NamespaceId;
 
 use self::count::{ChangeCounter, Deltas, FullCount};
 use self::read::MaskCache;
@@ -66,7 +67,7 @@ pub(super) struct UsageTracker {
     /// The running full count, and the `invalidations` at its start. Locked before `state`.
     full_count: Mutex<Option<(FullCount, u64)>>,
     /// By namespace.
-    mask_caches: Mutex<BTreeMap<u16, MaskCache>>,
+    mask_caches: Mutex<BTreeMap<NamespaceId, MaskCache>>,
 }
 
 #[derive(Default)]

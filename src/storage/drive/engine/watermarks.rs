@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use types::{Epoch, SequenceNumber, Slot};
+use types::{DriveNumber, Epoch, SequenceNumber, Slot};
 
 use super::batch::MAX_PEERS;
 use crate::api::{CommitWatermark, WatermarkUpdate};
@@ -73,10 +73,10 @@ impl Watermarks {
 
     /// Records a peer's log position, unless a higher one is stored. It displaces any other peer whose
     /// number is equal modulo [`MAX_PEERS`].
-    pub(super) fn record_peer(&mut self, drive: u16, position: u64) {
-        let block = u64::from(drive) / MAX_PEERS as u64;
+    pub(super) fn record_peer(&mut self, drive: DriveNumber, position: u64) {
+        let block = u64::from(drive.as_u16()) / MAX_PEERS as u64;
         self.record_peer_entry(
-            usize::from(drive) % MAX_PEERS,
+            drive.index() % MAX_PEERS,
             block << POSITION_BITS | position.min(POSITION_MASK),
         );
     }
@@ -141,10 +141,10 @@ impl Watermarks {
 }
 
 /// Returns `(drive number, log position)` for each peer whose position is known.
-pub(super) fn known_positions(peers: &[u64; MAX_PEERS]) -> Vec<(u16, u64)> {
+pub(super) fn known_positions(peers: &[u64; MAX_PEERS]) -> Vec<(DriveNumber, u64)> {
     let decode = |(index, entry): (u64, u64)| {
         let drive = u16::try_from((entry >> POSITION_BITS) * MAX_PEERS as u64 + index).ok()?;
-        Some((drive, entry & POSITION_MASK))
+        Some((DriveNumber::new(drive), entry & POSITION_MASK))
     };
     let peers = (0..).zip(*peers).filter_map(decode);
     peers.filter(|(_, position)| *position > 0).collect()
@@ -158,9 +158,12 @@ mod tests {
     fn peer_displaces_only_one_with_the_same_entry() {
         let mut marks = Watermarks::default();
         for (drive, position) in [(1, 9), (2, 5), (33, 4), (33, 3), (2, 6), (18, 0)] {
-            marks.record_peer(drive, position);
+            marks.record_peer(DriveNumber::new(drive), position);
         }
-        assert_eq!(known_positions(marks.peers()), [(33, 4), (2, 6)]);
+        assert_eq!(
+            known_positions(marks.peers()),
+            [(DriveNumber::new(33), 4), (DriveNumber::new(2), 6)]
+        );
     }
 
     #[test]

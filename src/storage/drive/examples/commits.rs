@@ -14,8 +14,8 @@ use drive::{
     WatermarkUpdate,
 };
 use types::{
-    BucketId, DataId, DataLocation, DeploymentId, DriveId, Epoch, Etag, Geometry, ObjectKey,
-    RecordHeader, RecordKind, SequenceNumber, Slot, StorageClass, Timestamp, VersionId,
+    BucketId, DataId, DataLocation, DeploymentId, DriveId, DriveNumber, Epoch, Etag, Geometry,
+    ObjectKey, RecordHeader, RecordKind, SequenceNumber, Slot, StorageClass, Timestamp, VersionId,
 };
 
 const FRAME_LEN: usize = 32 + 2048;
@@ -96,7 +96,7 @@ fn open(root: &Path, drive_index: u8) -> LocalDrive {
     let identity = Identity {
         deployment: DeploymentId::from_bytes([1; 16]),
         drive: DriveId::from_bytes([drive_index + 1; 16]),
-        number: drive_index.into(),
+        number: DriveNumber::new(drive_index.into()),
     };
     let path = root.join(drive_index.to_string());
     let secret = drive::Secret::new(&[7; 32]);

@@ -15,7 +15,7 @@ use std::time::Instant;
 use bytes::Bytes;
 use drive::{Drive, Identity, LocalDrive, Options, RecordKey, StageRequest};
 use rustix::fs::OFlags;
-use types::{BucketId, DataId, DeploymentId, DriveId, ObjectKey};
+use types::{BucketId, DataId, DeploymentId, DriveId, DriveNumber, ObjectKey};
 
 /// One of the two data shards of a 1 MiB block, plus its hash.
 const FRAME_LEN: usize = (512 << 10) + 32;
@@ -165,7 +165,7 @@ fn open_drive(directory: &Path, drive_index: u8) -> Result<LocalDrive, BoxError>
     let identity = Identity {
         deployment: DeploymentId::from_bytes([1; 16]),
         drive: DriveId::from_bytes([drive_index; 16]),
-        number: drive_index.into(),
+        number: DriveNumber::new(drive_index.into()),
     };
     let secret = drive::Secret::new(&[7; 32]);
     if !path.exists() {

@@ -1,7 +1,7 @@
 //! `sarsen.json`, the checksummed identity file of a drive.
 
 use serde::{Deserialize, Serialize};
-use types::{DeploymentId, DriveId};
+use types::{DeploymentId, DriveId, DriveNumber};
 
 use super::inspect::PathState::{self, Damaged};
 use super::metadata_dir::MetadataLink;
@@ -50,7 +50,7 @@ struct IdentityJson {
     level: FormatLevel,
     deployment: String,
     drive: String,
-    number: u16,
+    number: DriveNumber,
     standalone: bool,
     mounted: bool,
     check: String,
@@ -197,7 +197,7 @@ pub(super) mod tests {
         let identity = Identity {
             deployment: DeploymentId::from_bytes([0xde; 16]),
             drive: DriveId::from_bytes([0xd1; 16]),
-            number: 3,
+            number: DriveNumber::new(3),
         };
         DriveFormat {
             key_check: secret().key_check_value(&identity),

@@ -317,7 +317,7 @@ fn describe_mismatch(found: &Identity, expected: &Identity) -> Option<String> {
 mod tests {
     use std::fs;
 
-    use types::{DeploymentId, DriveId};
+    use types::{DeploymentId, DriveId, DriveNumber};
 
     use super::*;
     use crate::files::identity::tests::{format_at, sample};
@@ -360,7 +360,7 @@ mod tests {
                 .ends_with("instead of 01010101-0101-0101-0101-010101010101")
         );
         let other = Identity {
-            number: 0,
+            number: DriveNumber::new(0),
             ..expected.clone()
         };
         assert!(open_error(dir.path(), &other).ends_with("has the number 3"));

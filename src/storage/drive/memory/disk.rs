@@ -5,7 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use types::{DataId, DataLocation, Epoch, RecordKind, SequenceNumber, Slot, VersionId};
+use types::{
+    DataId, DataLocation, DriveNumber, Epoch, RecordKind, SequenceNumber, Slot, VersionId,
+};
 
 use crate::api::{
     Commit, CommitAck, Discard, DriveRecord, DriveRecords, Error, Fence, INLINE_BYTES_BUDGET,
@@ -73,11 +75,11 @@ pub(super) struct Disk {
     pub(super) queue: BTreeMap<QueueEntryId, Bytes>,
     /// The watermarks as of the last batch.
     watermarks: Watermarks,
-    peers: BTreeMap<u16, u64>,
+    peers: BTreeMap<DriveNumber, u64>,
     position: u64,
     /// The watermarks including updates since the last batch, which a crash may lose.
     unsynced_watermarks: Option<Watermarks>,
-    unsynced_peers: BTreeMap<u16, u64>,
+    unsynced_peers: BTreeMap<DriveNumber, u64>,
 }
 
 impl Disk {
@@ -456,7 +458,7 @@ impl Disk {
             .collect()
     }
 
-    pub(super) fn log_positions(&self) -> (u64, Vec<(u16, u64)>) {
+    pub(super) fn log_positions(&self) -> (u64, Vec<(DriveNumber, u64)>) {
         (
             self.position,
             self.peers

@@ -5,8 +5,8 @@ use std::task::{Context, Poll, Waker};
 
 use bytes::Bytes;
 use types::{
-    BucketId, DataId, DataLocation, DeploymentId, DriveId, Epoch, Etag, Geometry, ObjectKey,
-    RecordHeader, RecordKind, SequenceNumber, Slot, StorageClass, Timestamp, VersionId,
+    BucketId, DataId, DataLocation, DeploymentId, DriveId, DriveNumber, Epoch, Etag, Geometry,
+    ObjectKey, RecordHeader, RecordKind, SequenceNumber, Slot, StorageClass, Timestamp, VersionId,
 };
 
 use super::{Fault, MemoryDrive};
@@ -21,7 +21,7 @@ fn new_drive(seed: u64) -> MemoryDrive {
     let identity = Identity {
         deployment: DeploymentId::from_bytes([1; 16]),
         drive: DriveId::from_bytes([2; 16]),
-        number: 3,
+        number: DriveNumber::new(3),
     };
     MemoryDrive::new(identity, seed)
 }

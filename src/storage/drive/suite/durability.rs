@@ -1,7 +1,7 @@
 //! Checks for the metadata KV, log positions and durability across restarts.
 
 use bytes::Bytes;
-use types::{RecordKind, Slot};
+use types::{DriveNumber, RecordKind, Slot};
 
 use super::DriveFactory;
 use super::fixture::{
@@ -118,14 +118,21 @@ pub(super) async fn log_positions_are_monotonic_and_durable(factory: &mut impl D
         );
     }
     let peers = |list: &[(u16, u64)]| WatermarkUpdate {
-        peer_positions: list.to_vec(),
+        peer_positions: list
+            .iter()
+            .map(|&(drive, position)| (DriveNumber::new(drive), position))
+            .collect(),
         ..WatermarkUpdate::default()
     };
     harness.drive.mark_committed(peers(&[(1, 70), (2, 9)]));
     harness.apply_watermarks(peers(&[(1, 60), (3, 1)])).await;
     let mut stored = harness.drive.log_positions().1;
     stored.sort_unstable();
-    assert_eq!(stored, [(1, 70), (2, 9), (3, 1)], "the highest of each");
+    assert_eq!(
+        stored,
+        peers(&[(1, 70), (2, 9), (3, 1)]).peer_positions,
+        "the highest of each"
+    );
     let before = harness.drive.log_positions().0;
     let harness = Harness::new(factory.reopen(harness.drive).await);
     let (position, mut after) = harness.drive.log_positions();

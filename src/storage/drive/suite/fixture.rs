@@ -4,8 +4,8 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use types::{
-    BucketId, DataId, DataLocation, DeploymentId, DriveId, Epoch, Etag, Geometry, ObjectKey,
-    RecordHeader, RecordKind, SequenceNumber, Slot, StorageClass, Timestamp, VersionId,
+    BucketId, DataId, DataLocation, DeploymentId, DriveId, DriveNumber, Epoch, Etag, Geometry,
+    ObjectKey, RecordHeader, RecordKind, SequenceNumber, Slot, StorageClass, Timestamp, VersionId,
 };
 
 use crate::api::{
@@ -25,7 +25,7 @@ pub(super) fn identity() -> Identity {
     Identity {
         deployment: DeploymentId::from_bytes([1; 16]),
         drive: DriveId::from_bytes([2; 16]),
-        number: 0,
+        number: DriveNumber::new(0),
     }
 }
 

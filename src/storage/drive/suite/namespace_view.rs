@@ -4,7 +4,7 @@ use std::future::ready;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use types::DataId;
+use types::{DataId, DriveNumber, NamespaceId};
 
 use crate::{
     Commit, CommitAck, Discard, Drive, DriveFuture, DriveRecords, HealWatermarks, Identity,
@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// A drive, and the namespace of all requests to it.
-pub(crate) struct NamespaceView(pub(crate) Arc<dyn Drive>, pub(crate) u16);
+pub(crate) struct NamespaceView(pub(crate) Arc<dyn Drive>, pub(crate) NamespaceId);
 
 impl NamespaceView {
     fn send<R: Qualify, T: Send + 'static>(
@@ -114,7 +114,7 @@ impl Drive for NamespaceView {
         self.0.meta_scan(prefix)
     }
 
-    fn log_positions(&self) -> (u64, Vec<(u16, u64)>) {
+    fn log_positions(&self) -> (u64, Vec<(DriveNumber, u64)>) {
         self.0.log_positions()
     }
 }

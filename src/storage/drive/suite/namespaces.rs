@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use types::{BucketId, Epoch, SequenceNumber, Slot, SlotMask};
+use types::{BucketId, Epoch, NamespaceId, SequenceNumber, Slot, SlotMask};
 
 use super::fixture::{
     EPOCH, Harness, RecordBuilder, SLOT, bucket, data, fence, object, object_key, prefix_scan,
@@ -15,7 +15,7 @@ use crate::heal_watermarks::HealWatermarks;
 use crate::queue_entry::QueueWrite;
 use crate::record_key::RecordKey;
 
-const LAST: u16 = Slot::NAMESPACES - 1;
+const LAST: u16 = NamespaceId::COUNT - 1;
 /// Namespaces, each with a number from which its content derives. The numbers descend, so that a
 /// shared fence would reject the later writes.
 const FILLED: [(u16, u64); 3] = [(1, 3), (LAST, 2), (0, 1)];
@@ -41,7 +41,10 @@ impl<F: DriveFactory> DriveFactory for NamespacedFactory<'_, F> {
 }
 
 fn view(drive: &Arc<dyn Drive>, namespace: u16) -> Harness {
-    Harness::new(Arc::new(NamespaceView(Arc::clone(drive), namespace)))
+    Harness::new(Arc::new(NamespaceView(
+        Arc::clone(drive),
+        NamespaceId::new(namespace),
+    )))
 }
 
 fn unbounded_scan() -> Scan {

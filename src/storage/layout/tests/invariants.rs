@@ -1,7 +1,7 @@
 //! Tests that changes preserve the invariants, and that each violation is found.
 
 use proptest::prelude::{ProptestConfig, any, prop, proptest};
-use types::{Epoch, Slot};
+use types::{DriveNumber, Epoch, NamespaceId, Slot};
 
 use super::{Deployment, GRANT};
 use crate::{
@@ -17,12 +17,12 @@ impl Deployment {
         Epoch::new(self.generation, self.index)
     }
 
-    fn pick_drive(&self, number: u8) -> u16 {
-        u16::from(number) % self.layout.drives.len() as u16
+    fn pick_drive(&self, number: u8) -> DriveNumber {
+        DriveNumber::new(u16::from(number) % self.layout.drives.len() as u16)
     }
 
     fn schedule(&self) -> Schedule {
-        let rows = (0..SLOTS).zip(&self.layout.rows);
+        let rows = (0..SLOTS).map(Slot::new).zip(&self.layout.rows);
         Schedule {
             based_on: self.layout.plan_revision,
             moves: rows.map(|(slot, row)| (slot, row.moves.clone())).collect(),
@@ -32,8 +32,8 @@ impl Deployment {
 
     /// Plans two moves in a row. The second may use the drive that the first one frees.
     fn random_plan(&self, [slot, at, first, second]: [u8; 4]) -> LayoutChange {
-        let slot = u16::from(slot) % SLOTS;
-        let mut drives = self.layout.rows[usize::from(slot)].drives.clone();
+        let slot = Slot::new(u16::from(slot) % SLOTS);
+        let mut drives = self.layout.rows[slot.index()].drives.clone();
         let moves = [(at, first), (at / 16, second)].map(|(at, target)| {
             let position = at % self.layout.width;
             let mut all = (0..=u8::MAX).map(|offset| self.pick_drive(target.wrapping_add(offset)));
@@ -51,8 +51,8 @@ impl Deployment {
 
     /// Returns a step that the phase of a moving position allows.
     fn random_step(&self, [slot, at, choice, _]: [u8; 4]) -> Option<LayoutChange> {
-        let slot = u16::from(slot) % SLOTS;
-        let row = &self.layout.rows[usize::from(slot)];
+        let slot = Slot::new(u16::from(slot) % SLOTS);
+        let row = &self.layout.rows[slot.index()];
         let next = row.moves.first();
         let positions = row.arrivals.keys().copied();
         let positions = Vec::from_iter(positions.chain(next.map(|next| next.position)));
@@ -103,7 +103,7 @@ impl Deployment {
     /// Returns a change that is likely to be accepted, or changes the rest of the cluster state.
     fn random_change(&mut self, kind: u8, numbers: [u8; 4]) -> Option<LayoutChange> {
         let drive = self.pick_drive(numbers[0]);
-        let mut entry = self.layout.drives[usize::from(drive)].clone();
+        let mut entry = self.layout.drives[drive.index()].clone();
         Some(match kind {
             0..20 => self.random_step(numbers)?,
             20..25 => self.random_plan(numbers),
@@ -113,7 +113,7 @@ impl Deployment {
             },
             33..37 => LayoutChange::Cleaned {
                 drive,
-                slots: self.view(entry.node).releases(drive).collect(),
+                slots: self.view(entry.node.as_u64()).releases(drive).collect(),
             },
             37..39 => {
                 let mut schedule = self.schedule();
@@ -124,7 +124,7 @@ impl Deployment {
             39 => LayoutChange::Cancel,
             40 => self.random_width(numbers[1]),
             41 => LayoutChange::Relocated {
-                finished: (0..Slot::COUNT).map(|slot| (slot, GRANT)).collect(),
+                finished: Slot::all().map(|slot| (slot, GRANT)).collect(),
                 moved: RelocationStats::default(),
             },
             42 => LayoutChange::Retire(self.layout.retirable_namespace()?),
@@ -134,7 +134,7 @@ impl Deployment {
             },
             _ => {
                 self.index += 1;
-                self.admissions[usize::from(drive)].epoch = self.epoch().as_u64();
+                self.admissions[drive.index()].epoch = self.epoch();
                 return None;
             }
         })
@@ -204,18 +204,26 @@ fn each_violation_is_reported_by_its_number() {
         assert_eq!(violation.invariant, invariant);
     };
     assert_breaks(1, &copying, |it| it.drives[4].role = DriveRole::Removed);
-    assert_breaks(2, &widening, |it| previous(it).namespace = 1);
+    assert_breaks(2, &widening, |it| {
+        previous(it).namespace = NamespaceId::new(1)
+    });
     assert_breaks(3, &copying, |it| it.rows[9].drives.truncate(2));
-    assert_breaks(4, &copying, |it| it.rows[0].drives[1] = 2);
-    assert_breaks(4, &joining, |it| it.rows[0].released = [(0, 1)].into());
-    assert_breaks(5, &joining, |it| it.rows[0].fence = 0);
-    assert_breaks(6, &copying, |it| it.rows[0].moves[0].source = 1);
-    assert_breaks(7, &copying, |it| it.rows[0].released = [(3, 1)].into());
+    assert_breaks(4, &copying, |it| it.rows[0].drives[1] = DriveNumber::new(2));
+    assert_breaks(4, &joining, |it| {
+        it.rows[0].released = [(DriveNumber::new(0), Epoch::new(0, 1))].into()
+    });
+    assert_breaks(5, &joining, |it| it.rows[0].fence = Epoch::ZERO);
+    assert_breaks(6, &copying, |it| {
+        it.rows[0].moves[0].source = DriveNumber::new(1)
+    });
+    assert_breaks(7, &copying, |it| {
+        it.rows[0].released = [(DriveNumber::new(3), Epoch::new(0, 1))].into()
+    });
     assert_breaks(8, &joining, |it| {
         it.rows[0].arrivals.get_mut(&0).unwrap().sources.clear();
     });
     assert_breaks(9, &widening, |it| {
-        previous(it).rows[0].moves = vec![(0, 0, 3).into()]
+        previous(it).rows[0].moves = vec![(0, DriveNumber::new(0), DriveNumber::new(3)).into()]
     });
     assert_breaks(10, &widening, |it| previous(it).remaining.clear());
 }

@@ -15,7 +15,7 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use quorum::DriveMask;
 use tokio::time::Instant;
-use types::{DataLocation, DriveId, RecordHeader, Slot};
+use types::{DataLocation, DriveId, DriveNumber, RecordHeader, Slot};
 
 use crate::error::Error;
 use crate::heal::forward::heal_tracked;
@@ -317,7 +317,7 @@ impl KeyPass {
             )
         });
         let source = source.map_or_else(
-            || self.part.namespace.member(0),
+            || self.part.namespace.member(DriveNumber::new(0)),
             |holder| Arc::clone(&holder.member),
         );
         BatchReader {

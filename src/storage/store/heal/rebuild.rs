@@ -19,7 +19,7 @@ use futures_util::{StreamExt, stream};
 use layout::{PositionState, RowRef};
 use proto::Convert;
 use quorum::DriveMask;
-use types::{Epoch, Slot, SlotMask};
+use types::{DriveNumber, Epoch, Slot, SlotMask};
 
 use crate::heal::pass::{
     KeyPass, KeyRange, PassKind, PassPosition, PassStep, PendingKey, SlotReport,
@@ -293,7 +293,7 @@ impl Rebuild {
     async fn publish(&mut self) {
         let namespace = &self.namespace;
         let watermarks = VoterWatermarks::fetch(namespace).await;
-        let mut marks = BTreeMap::<u16, Vec<_>>::new();
+        let mut marks = BTreeMap::<DriveNumber, Vec<_>>::new();
         for mut current in namespace.rebuilding_positions() {
             let Some(state) = self.slots.get_mut(&current.slot) else {
                 continue;
@@ -401,9 +401,9 @@ pub(crate) fn verified_positions(namespace: &Namespace) -> Vec<(RowRef, bool)> {
     let convert = |result: RebuiltPosition| {
         Some((
             RowRef {
-                slot: result.slot.number(),
+                slot: result.slot,
                 position: result.position.try_into().ok()?,
-                fence: result.membership.as_u64(),
+                fence: result.membership,
             },
             result.has_unreadable,
         ))

@@ -9,7 +9,7 @@ use std::sync::Arc;
 
 use drive::{IndexRange, RecordKey};
 use quorum::DriveMask;
-use types::{RecordHeader, RecordKind, SlotMask};
+use types::{DriveNumber, RecordHeader, RecordKind, SlotMask};
 
 use crate::heal::forward::heal_tracked;
 use crate::list::union_scan::{KeyReplicas, UnionScan};
@@ -20,7 +20,7 @@ use crate::set::rows::Row;
 /// Returns whether the rows of a namespace can do without these ranges of a drive's index.
 pub(crate) async fn is_redundant(
     namespace: &Arc<Namespace>,
-    drive: u16,
+    drive: DriveNumber,
     ranges: &[IndexRange],
 ) -> bool {
     let Some(slots) = slots_with_other_voters(namespace, drive) else {
@@ -35,12 +35,12 @@ pub(crate) async fn is_redundant(
     slots_with_other_voters(namespace, drive) == Some(slots)
 }
 
-fn other_positions(row: &Row, drive: u16) -> DriveMask {
+fn other_positions(row: &Row, drive: DriveNumber) -> DriveMask {
     row.select(|_, member| member.number != drive)
 }
 
 /// Returns the slots that depend on a drive, if they have parity and all their other positions vote.
-fn slots_with_other_voters(namespace: &Namespace, drive: u16) -> Option<SlotMask> {
+fn slots_with_other_voters(namespace: &Namespace, drive: DriveNumber) -> Option<SlotMask> {
     let has_parity = namespace.classes.read().standard.parity() > 0;
     let table = namespace.rows.table();
     let mut rows = table.rows.iter().filter(|(row, _)| row.depends_on(drive));
@@ -50,8 +50,12 @@ fn slots_with_other_voters(namespace: &Namespace, drive: u16) -> Option<SlotMask
     })
 }
 
-async fn is_range_redundant(part: &Partition, drive: u16, (start, end): &IndexRange) -> bool {
-    let [id, _] = part.namespace.id.to_le_bytes();
+async fn is_range_redundant(
+    part: &Partition,
+    drive: DriveNumber,
+    (start, end): &IndexRange,
+) -> bool {
+    let [id, _] = part.namespace.id.as_u16().to_le_bytes();
     let key_of = |bound: &Bound<Vec<u8>>| match bound {
         Bound::Included(key) | Bound::Excluded(key) => Some(key.clone()),
         Bound::Unbounded => None,
@@ -79,7 +83,11 @@ async fn is_range_redundant(part: &Partition, drive: u16, (start, end): &IndexRa
     })
 }
 
-async fn is_key_redundant(namespace: &Arc<Namespace>, drive: u16, replicas: &KeyReplicas) -> bool {
+async fn is_key_redundant(
+    namespace: &Arc<Namespace>,
+    drive: DriveNumber,
+    replicas: &KeyReplicas,
+) -> bool {
     let lacks_parity =
         |header: &RecordHeader| header.kind == RecordKind::Object && header.geometry.parity() == 0;
     let record_key = RecordKey::from_bytes(&replicas.record_key).map(Arc::new);

@@ -14,7 +14,7 @@ use drive::Drive;
 use drive::{HealWatermarks, KeySpace, RecordKey};
 use futures_util::future::join_all;
 use layout::PositionState;
-use types::{RecordKind, SequenceNumber, Slot, SlotMask};
+use types::{DriveNumber, RecordKind, SequenceNumber, Slot, SlotMask};
 
 use crate::list::union_scan::{KeyReplicas, UnionScan};
 use crate::set::leaseholder::Lease;
@@ -26,7 +26,7 @@ pub(super) struct ScanScope {
     marks: HealWatermarks,
     /// The drives whose watermarks are known. The others were
     /// offline or rebuilding, and are not scanned even if they return. `None` if all are scanned.
-    voters: Option<BTreeSet<u16>>,
+    voters: Option<BTreeSet<DriveNumber>>,
 }
 
 impl ScanScope {
@@ -122,7 +122,7 @@ impl ScanScope {
 }
 
 /// The heal watermarks of the voting drives of a namespace, by drive number.
-pub(super) struct VoterWatermarks(BTreeMap<u16, HealWatermarks>);
+pub(super) struct VoterWatermarks(BTreeMap<DriveNumber, HealWatermarks>);
 
 impl VoterWatermarks {
     pub(super) async fn fetch(namespace: &Namespace) -> Self {

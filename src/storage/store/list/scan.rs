@@ -9,7 +9,7 @@ use futures_util::stream::FuturesUnordered;
 use layout::PositionState;
 use quorum::{ListDecision, ProtocolRule, is_rule_disabled};
 use tokio::time::timeout;
-use types::Epoch;
+use types::{DriveNumber, Epoch};
 
 use crate::error::{Cause, Error};
 use crate::list::ListView;
@@ -136,12 +136,12 @@ pub(crate) struct QuorumScan {
     pub(crate) part: Partition,
     table: Arc<Table>,
     /// The serving drives of each distinct row, in the order of preference.
-    rows: Vec<Vec<u16>>,
+    rows: Vec<Vec<DriveNumber>>,
     /// One cursor for each drive in use. Together they form a read quorum of every row.
-    cursors: BTreeMap<u16, Cursor>,
+    cursors: BTreeMap<DriveNumber, Cursor>,
     /// The drives that may have skipped the keys that share a common prefix with the last returned key.
-    skipping_drives: Vec<u16>,
-    failed_drives: BTreeSet<u16>,
+    skipping_drives: Vec<DriveNumber>,
+    failed_drives: BTreeSet<DriveNumber>,
     /// Its `start` is the index key before which all keys have been returned.
     scan: Scan,
     /// Set while each drive is asked only for its share of a listing page with keys of this many slots.
@@ -245,14 +245,14 @@ impl QuorumScan {
     }
 
     /// Returns how many keys of `listed_slots` slots there are for each one on a drive.
-    fn divisor(&self, drive: u16, listed_slots: usize) -> usize {
-        let holder = self.table.drives.get(usize::from(drive));
+    fn divisor(&self, drive: DriveNumber, listed_slots: usize) -> usize {
+        let holder = self.table.drives.get(drive.index());
         let slots = holder.map_or(0, |holder| holder.slots.and(self.part.slots).len());
         (listed_slots / slots.max(1)).max(1)
     }
 
     /// Returns the number of records that a drive probably contributes to a full page.
-    fn share_of_page(&self, drive: u16, listed_slots: usize) -> usize {
+    fn share_of_page(&self, drive: DriveNumber, listed_slots: usize) -> usize {
         let page_len = self.scan.max_records;
         add_margin(page_len.div_ceil(self.divisor(drive, listed_slots))).min(page_len)
     }
@@ -265,8 +265,7 @@ impl QuorumScan {
         // Listings spread over the drives, but the pages of one listing use the same caches.
         let hash = crc_fast::checksum(crc_fast::CrcAlgorithm::Crc64Nvme, &self.scan.prefix);
         let width = self.part.namespace.width();
-        let first =
-            (usize::from(hash.to_le_bytes()[0]) + usize::from(self.part.namespace.id)) % width;
+        let first = (usize::from(hash.to_le_bytes()[0]) + self.part.namespace.id.index()) % width;
         let preferred = |row: &Arc<Row>| {
             let serving = (first..width)
                 .chain(0..first)
@@ -328,7 +327,7 @@ impl QuorumScan {
 
     /// Fetches a page from each drive in `due`. Further drives join the scan where rows lack a read
     /// quorum, also because a drive fails or stalls.
-    async fn fetch(&mut self, mut due: BTreeSet<u16>) -> Result<(), FetchError> {
+    async fn fetch(&mut self, mut due: BTreeSet<DriveNumber>) -> Result<(), FetchError> {
         let mut stalled = BTreeSet::new();
         if self.cursors.is_empty() {
             due.extend(self.add_cursors(&stalled));
@@ -389,7 +388,7 @@ impl QuorumScan {
     }
 
     /// Returns how many more drives a row needs if the `ignored` ones do not count.
-    fn shortfall(&self, row: &[u16], ignored: &BTreeSet<u16>) -> usize {
+    fn shortfall(&self, row: &[DriveNumber], ignored: &BTreeSet<DriveNumber>) -> usize {
         let needed = if is_rule_disabled(ProtocolRule::ListByQuorum) {
             1
         } else {
@@ -401,7 +400,7 @@ impl QuorumScan {
         needed.saturating_sub(counted.count())
     }
 
-    fn check_quorum(&self, ignored: &BTreeSet<u16>) -> Result<(), FetchError> {
+    fn check_quorum(&self, ignored: &BTreeSet<DriveNumber>) -> Result<(), FetchError> {
         let has_quorum = self
             .rows
             .iter()
@@ -411,7 +410,7 @@ impl QuorumScan {
 
     /// Adds cursors so that each row has a read quorum without the `stalled` drives, as far as
     /// possible. Returns their drives.
-    fn add_cursors(&mut self, stalled: &BTreeSet<u16>) -> Vec<u16> {
+    fn add_cursors(&mut self, stalled: &BTreeSet<DriveNumber>) -> Vec<DriveNumber> {
         let mut added = Vec::new();
         for row in &self.rows {
             let shortfall @ 1.. = self.shortfall(row, stalled) else {
@@ -420,7 +419,7 @@ impl QuorumScan {
             let unused = row.iter().filter(|drive| {
                 !self.cursors.contains_key(drive) && !self.failed_drives.contains(drive)
             });
-            let members = unused.map(|drive| &self.table.drives[usize::from(*drive)].member);
+            let members = unused.map(|drive| &self.table.drives[drive.index()].member);
             let mut spares = Vec::from_iter(members.filter(|member| member.is_voting()));
             spares.sort_by_cached_key(|member| member.slowness.is_slow());
             for member in spares.into_iter().take(shortfall) {
@@ -435,8 +434,8 @@ impl QuorumScan {
     /// Requests the next page of a drive's cursor.
     fn request_page(
         &self,
-        drive: u16,
-    ) -> Option<impl Future<Output = (u16, Result<ScanPage, drive::Error>)> + use<>> {
+        drive: DriveNumber,
+    ) -> Option<impl Future<Output = (DriveNumber, Result<ScanPage, drive::Error>)> + use<>> {
         let cursor = self.cursors.get(&drive)?;
         let scan = Scan {
             start: cursor.page.next.clone()?,

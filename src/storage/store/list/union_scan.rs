@@ -7,7 +7,7 @@ use std::sync::Arc;
 use drive::{Drive, HealWatermarks, Scan, ScanRecord, VersionSelector, Window};
 use futures_util::future::join_all;
 use quorum::DriveMask;
-use types::{DataLocation, RecordHeader, RecordKind, SequenceNumber, Slot, SlotMask};
+use types::{DataLocation, DriveNumber, RecordHeader, RecordKind, SequenceNumber, Slot, SlotMask};
 
 use crate::list::scan::{Cursor, end_of_key};
 use crate::record::location::slot_of_record;
@@ -61,13 +61,13 @@ struct DriveScan {
 pub(crate) struct UnionScan {
     namespace: Arc<Namespace>,
     table: Arc<Table>,
-    drives: BTreeMap<u16, DriveScan>,
+    drives: BTreeMap<DriveNumber, DriveScan>,
     /// All keys before this index key have been returned.
     position: Vec<u8>,
     /// Only record keys with this prefix are returned.
     prefix: Vec<u8>,
     /// The drive whose disk positions are reported, if it is in the key's row.
-    position_source: u16,
+    position_source: DriveNumber,
 }
 
 /// One record key with each drive's records, or with a [`Sample`] of them if its history is long.
@@ -232,7 +232,7 @@ impl UnionScan {
             drives,
             position,
             prefix: Vec::new(),
-            position_source: 0,
+            position_source: DriveNumber::default(),
         }
     }
 
@@ -254,7 +254,7 @@ impl UnionScan {
     }
 
     /// Selects the drive for [`KeyReplicas::disk_position`].
-    pub(crate) fn with_positions_of(mut self, drive: u16) -> Self {
+    pub(crate) fn with_positions_of(mut self, drive: DriveNumber) -> Self {
         self.position_source = drive;
         self
     }

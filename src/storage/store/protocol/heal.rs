@@ -1,7 +1,7 @@
 //! The parameters and results of heal, heal scans and damage resolution.
 
 use quorum::DriveMask;
-use types::{Epoch, RecordHeader, SlotMask, Timestamp};
+use types::{DriveNumber, Epoch, RecordHeader, SlotMask, Timestamp};
 
 /// How thoroughly heal checks a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -76,7 +76,7 @@ impl KeyHealReport {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct VerifiedDrive {
     /// Its number.
-    pub drive: u16,
+    pub drive: DriveNumber,
     /// The highest membership index of its rows when the rebuild started, or zero if it has none. The
     /// result applies only if the drive was admitted by then.
     pub membership_epoch: Epoch,

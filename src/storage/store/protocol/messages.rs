@@ -6,8 +6,8 @@ use bytes::Bytes;
 use drive::{RecordKey, VersionSelector, Window};
 use quorum::DriveMask;
 use types::{
-    BucketId, DataLocation, Etag, RecordHeader, SequenceNumber, SlotMask, StorageClass, Timestamp,
-    VersionId,
+    BucketId, DataLocation, Etag, NamespaceId, RecordHeader, SequenceNumber, SlotMask,
+    StorageClass, Timestamp, VersionId,
 };
 
 use crate::encoding::block::EncodedBlock;
@@ -31,7 +31,7 @@ pub(crate) enum ForwardedRequest {
     KeyOp {
         /// The namespace that the sender chose. A write with staged files is rejected if the key is
         /// in another.
-        namespace: u16,
+        namespace: NamespaceId,
         /// Whether the sender knows of a second namespace.
         may_relocate: bool,
         record_key: Arc<RecordKey>,
@@ -40,7 +40,7 @@ pub(crate) enum ForwardedRequest {
     /// Wait until no write to the bucket is in progress.
     Drain(BucketId),
     /// Copy the queue entries of the node's slots to the drives of this namespace.
-    RepairQueue(u16),
+    RepairQueue(NamespaceId),
     /// List the objects that heal could not repair, starting at this index key.
     ListUnhealedKeys(Bytes),
     /// Remove the node's queue entries for a target.

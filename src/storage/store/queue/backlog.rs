@@ -18,7 +18,7 @@ use drive::{ChangeId, QueueEntryId, QueueEntryKind, RecordKey};
 use parking_lot::Mutex;
 use placement::Location;
 use tokio::sync::Notify;
-use types::{Epoch, Slot};
+use types::{DriveNumber, Epoch, NamespaceId, Slot};
 
 use crate::protocol::queue::{QueueRules, TargetId};
 use crate::queue::backlog::target::TargetBacklog;
@@ -44,11 +44,11 @@ pub(crate) struct BacklogState {
     slots: BTreeMap<Slot, SlotLoad>,
     pub(crate) targets: BTreeMap<TargetId, TargetBacklog>,
     /// By set number, the entries that are still to be removed from the drives.
-    pub(crate) removals: BTreeMap<u16, BTreeSet<QueueEntryId>>,
+    pub(crate) removals: BTreeMap<NamespaceId, BTreeSet<QueueEntryId>>,
     /// The pending entries that are due to become dead letters.
     pub(crate) refused: BTreeSet<QueueEntryId>,
     /// The numbers of the drives that are nearly full.
-    pub(crate) nearly_full: BTreeSet<u16>,
+    pub(crate) nearly_full: BTreeSet<DriveNumber>,
     spill_logs: Vec<Weak<Mutex<BTreeSet<QueueEntryId>>>>,
 }
 
@@ -58,7 +58,7 @@ struct SlotLoad {
     /// The latest grant to any process.
     epoch: Epoch,
     /// The numbers of the sets that have been loaded under it.
-    sets: Vec<u16>,
+    sets: Vec<NamespaceId>,
 }
 
 impl Backlog {
@@ -168,13 +168,13 @@ impl BacklogState {
     }
 
     /// Returns whether the slot's entries in a set are known.
-    pub(crate) fn is_loaded(&self, slot: Slot, set: u16) -> bool {
+    pub(crate) fn is_loaded(&self, slot: Slot, set: NamespaceId) -> bool {
         let load = self.slots.get(&slot);
         load.is_some_and(|load| load.sets.contains(&set))
     }
 
     /// Records that the slot's entries in a set are known, unless the lease has ended.
-    pub(crate) fn mark_loaded(&mut self, slot: Slot, epoch: Epoch, set: u16) {
+    pub(crate) fn mark_loaded(&mut self, slot: Slot, epoch: Epoch, set: NamespaceId) {
         if let Some(load) = self.slots.get_mut(&slot).filter(|load| load.epoch == epoch) {
             load.sets.push(set);
             let targets = self.targets.values_mut();
@@ -207,12 +207,12 @@ impl BacklogState {
     }
 
     /// Schedules the removal of an entry from the drives of a set.
-    pub(crate) fn remove_later(&mut self, set: u16, id: QueueEntryId) {
+    pub(crate) fn remove_later(&mut self, set: NamespaceId, id: QueueEntryId) {
         self.removals.entry(set).or_default().insert(id);
     }
 
     /// Returns whether [`Self::remove_later`] was called for an entry since the last removals.
-    pub(crate) fn is_being_removed(&self, set: u16, id: &QueueEntryId) -> bool {
+    pub(crate) fn is_being_removed(&self, set: NamespaceId, id: &QueueEntryId) -> bool {
         self.removals.get(&set).is_some_and(|ids| ids.contains(id))
     }
 }

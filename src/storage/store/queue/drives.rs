@@ -12,7 +12,7 @@ use futures_util::stream::FuturesUnordered;
 use layout::PositionState;
 use quorum::{DriveMask, ProtocolRule, is_rule_disabled};
 use tokio::time::timeout;
-use types::Slot;
+use types::{DriveNumber, Slot};
 
 use crate::set::ErasureSet;
 use crate::set::leaseholder::Lease;
@@ -46,7 +46,7 @@ pub(super) struct QueueListing {
     pub(super) next: Option<QueueEntryId>,
     table: Arc<Table>,
     /// The drives that were scanned to its end, and whether each was voting throughout.
-    scanned: BTreeMap<u16, bool>,
+    scanned: BTreeMap<DriveNumber, bool>,
 }
 
 /// Lists the entries of some slots in parts of bounded size.
@@ -107,7 +107,7 @@ impl QueueListing {
         self.voters(set.slot).without(copies.drives).len() < set.standard.read_quorum()
     }
 
-    fn add_page(&mut self, drive: u16, page: &QueuePage) {
+    fn add_page(&mut self, drive: DriveNumber, page: &QueuePage) {
         for (id, is_marked) in &page.entries {
             if let Some(position) = self.table.row(id.change.slot).position_of(drive) {
                 let copies = self.entries.entry(*id).or_default();
@@ -129,7 +129,7 @@ pub(super) async fn list_entries(
 ) -> QueueListing {
     let table = namespace.rows.table();
     let len_max = namespace.services.queue_window_len;
-    let mut fences = BTreeMap::<u16, Vec<Fence>>::new();
+    let mut fences = BTreeMap::<DriveNumber, Vec<Fence>>::new();
     let occupied = Vec::from_iter(table.rows.iter().map(|(row, _)| row.occupied()));
     for Lease { fence, .. } in &leases {
         let members = &table.row(fence.slot).members;
@@ -140,7 +140,7 @@ pub(super) async fn list_entries(
                 .push(*fence);
         }
     }
-    let request = |drive: u16, was_voting: bool, fences: Arc<[Fence]>, start| {
+    let request = |drive: DriveNumber, was_voting: bool, fences: Arc<[Fence]>, start| {
         let member = namespace.member(drive);
         let was_voting = was_voting && member.is_voting();
         let page = member.scan_queue(QueueScan {
@@ -175,7 +175,7 @@ pub(super) async fn list_entries(
     };
     let mut waiting = leases.clone();
     let mut fenced = BTreeSet::new();
-    let mut lens = BTreeMap::<u16, usize>::new();
+    let mut lens = BTreeMap::<DriveNumber, usize>::new();
     loop {
         let next = if waiting.is_empty() {
             timeout(limit, pages.next()).await.ok().flatten()
@@ -218,13 +218,13 @@ pub(super) async fn list_entries(
 /// Removes entries from the drives of their slots. Returns whether all online drives have done so.
 pub(super) async fn remove_entries(namespace: &Namespace, ids: Vec<QueueEntryId>) -> bool {
     let table = namespace.rows.table();
-    let mut by_drive = BTreeMap::<u16, Vec<QueueEntryId>>::new();
+    let mut by_drive = BTreeMap::<DriveNumber, Vec<QueueEntryId>>::new();
     for id in ids {
         for member in table.row(id.change.slot).members.iter() {
             by_drive.entry(member.number).or_default().push(id);
         }
     }
-    let remove = |(drive, ids): (u16, Vec<QueueEntryId>)| async move {
+    let remove = |(drive, ids): (DriveNumber, Vec<QueueEntryId>)| async move {
         let member = namespace.member(drive);
         for ids in ids.chunks(REMOVALS_PER_REQUEST) {
             let write = member.write_queue(QueueWrite {

@@ -10,7 +10,7 @@ use drive::{ChangeId, QueueEntry, QueueEntryId, QueueEntryKind, QueueRead, Recor
 use futures_util::future::{BoxFuture, join_all};
 use quorum::{DriveMask, ProtocolRule, is_rule_disabled};
 use tokio::time::timeout;
-use types::{BucketId, ForeignOrigin, RecordHeader, SequenceNumber};
+use types::{BucketId, DriveNumber, ForeignOrigin, RecordHeader, SequenceNumber};
 
 use crate::error::{Cause, Error};
 use crate::protocol::queue::{
@@ -270,7 +270,7 @@ impl Backlog {
 }
 
 impl ErasureSet {
-    fn has_nearly_full_drive(&self, nearly_full: &BTreeSet<u16>) -> bool {
+    fn has_nearly_full_drive(&self, nearly_full: &BTreeSet<DriveNumber>) -> bool {
         if nearly_full.is_empty() {
             return false;
         }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::{BoxFuture, join};
 use proto::Convert;
 use tokio::time::{Instant, sleep};
-use types::{BucketId, Epoch, ObjectKey, SlotMask};
+use types::{BucketId, DriveNumber, Epoch, ObjectKey, SlotMask};
 
 use crate::error::{Cause, Error};
 use crate::protocol::codec::decode_response;
@@ -52,7 +52,7 @@ impl<'a> Queue<'a> {
 
     /// Sets the numbers of the drives that are nearly full, on which
     /// [`BacklogLimit::only_if_nearly_full`](crate::BacklogLimit::only_if_nearly_full) depends.
-    pub fn set_nearly_full_drives(self, drives: BTreeSet<u16>) {
+    pub fn set_nearly_full_drives(self, drives: BTreeSet<DriveNumber>) {
         self.queue.backlog.state.lock().nearly_full = drives;
     }
 

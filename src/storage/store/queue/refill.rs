@@ -64,7 +64,7 @@ impl<'a> SpillScan<'a> {
         let locked = numbers();
         let mut locks = Vec::new();
         for number in &locked {
-            locks.push(queue.namespace_locks[usize::from(*number)].lock().await);
+            locks.push(queue.namespace_locks[number.index()].lock().await);
         }
         let mut found = BTreeMap::new();
         for namespace in &queue.namespaces.all() {

@@ -87,12 +87,7 @@ impl DurableQueue {
     }
 
     pub(super) async fn lock_namespace(&self, namespace: &Namespace) -> Option<MutexGuard<'_, ()>> {
-        Some(
-            self.namespace_locks
-                .get(usize::from(namespace.id))?
-                .lock()
-                .await,
-        )
+        Some(self.namespace_locks.get(namespace.id.index())?.lock().await)
     }
 
     /// Sends the pending removals to the drives of a namespace.

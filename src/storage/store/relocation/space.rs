@@ -10,7 +10,7 @@ use layout::{RECORD_BYTES, working_space};
 use parking_lot::Mutex;
 use quorum::{DriveMask, WritePolicy};
 use tokio::time::{Instant, sleep};
-use types::{RecordHeader, RecordKind, StorageClass};
+use types::{DriveNumber, RecordHeader, RecordKind, StorageClass};
 
 use crate::error::Error;
 use crate::relocation::KeyRelocation;
@@ -32,7 +32,7 @@ pub struct DriveSpace {
 /// The bytes that one key adds to each of some drives.
 #[derive(Default)]
 struct Charge {
-    drives: Vec<u16>,
+    drives: Vec<DriveNumber>,
     bytes: u64,
 }
 
@@ -43,20 +43,25 @@ pub(crate) struct SpaceReservations(Mutex<Balances>);
 #[derive(Default)]
 struct Balances {
     /// The [`working_space`] of each drive whose size is known.
-    room: BTreeMap<u16, u64>,
+    room: BTreeMap<DriveNumber, u64>,
     /// The number of nodes that share that space.
     nodes: u64,
     /// For each drive, the sum of the running and the `settling` charges.
-    charged: BTreeMap<u16, u64>,
+    charged: BTreeMap<DriveNumber, u64>,
     /// The charges of finished copies, with the time by which the reports include them.
     settling: VecDeque<(Instant, Charge)>,
 }
 
 impl SpaceReservations {
     /// Replaces the reports.
-    pub(crate) fn report(&self, drives: impl IntoIterator<Item = (u16, DriveSpace)>, nodes: usize) {
-        let room =
-            |(drive, space): (u16, DriveSpace)| (drive, working_space(space.total, space.free));
+    pub(crate) fn report(
+        &self,
+        drives: impl IntoIterator<Item = (DriveNumber, DriveSpace)>,
+        nodes: usize,
+    ) {
+        let room = |(drive, space): (DriveNumber, DriveSpace)| {
+            (drive, working_space(space.total, space.free))
+        };
         let mut balances = self.0.lock();
         balances.room = drives.into_iter().map(room).collect();
         balances.nodes = nodes.max(1) as u64;
@@ -74,7 +79,7 @@ impl Balances {
         }
     }
 
-    fn lacks(&self, drive: u16, bytes: u64) -> bool {
+    fn lacks(&self, drive: DriveNumber, bytes: u64) -> bool {
         self.room.get(&drive).is_some_and(|room| *room < bytes)
     }
 
@@ -82,7 +87,7 @@ impl Balances {
     /// as much.
     fn try_add(&mut self, charge: &Charge) -> bool {
         self.expire();
-        let is_exceeded = |drive: &u16| {
+        let is_exceeded = |drive: &DriveNumber| {
             let charged = self.charged.get(drive).copied().unwrap_or(0);
             let all = charged.saturating_mul(self.nodes);
             self.lacks(*drive, all.saturating_add(charge.bytes))
@@ -102,7 +107,7 @@ pub(crate) struct KeyBudget<'a> {
     reservations: &'a SpaceReservations,
     reserved: Option<Charge>,
     /// The drives that had too little space, each with the bytes that the key needs there.
-    pub(crate) shortages: BTreeMap<u16, u64>,
+    pub(crate) shortages: BTreeMap<DriveNumber, u64>,
 }
 
 impl<'a> KeyBudget<'a> {
@@ -160,7 +165,7 @@ impl<'a> KeyBudget<'a> {
         let (old_row, row) = (source.row(), target.row());
         let class = target.classes.read().standard;
         let shards_shrink = source.classes.read().standard.data() <= class.data();
-        let is_freed = |drive: u16| {
+        let is_freed = |drive: DriveNumber| {
             shards_shrink && old_row.members.iter().any(|member| member.number == drive)
         };
         let writable = target.writable_drives(RecordKind::Object);

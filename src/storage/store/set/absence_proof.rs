@@ -21,17 +21,19 @@ impl ErasureSet {
         let admission = drive.admission();
         // A response to an outdated request may precede a merge, or come from an earlier drive.
         if row.status(drive_index) != Status::Rebuilding
-            || row.fence.max(Epoch::from_u64(admission.epoch)) > fence.epoch
+            || row.fence.max(admission.epoch) > fence.epoch
         {
             return AbsenceProof::changing();
         }
-        if drive.status() == Status::Rebuilding && (admission.in_quorum || admission.epoch == 0) {
+        if drive.status() == Status::Rebuilding
+            && (admission.in_quorum || admission.epoch == Epoch::ZERO)
+        {
             // The cluster state does not know of this loss yet.
             return AbsenceProof::NONE;
         }
         // A restored cluster state lacks the admissions and moves that followed its backup.
         let generation = Epoch::new(fence.epoch.generation(), 0);
-        let admitted = Epoch::from_u64(admission.epoch).max(generation);
+        let admitted = admission.epoch.max(generation);
         let Some(handover) = row.handovers.get(&drive_index) else {
             return AbsenceProof::admitted(admitted);
         };

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use drive::{Fence, RecordKey};
-use types::{Epoch, SequenceNumber, Slot, SlotMask};
+use types::{Epoch, NamespaceId, SequenceNumber, Slot, SlotMask};
 
 /// The most changes that a [`ChangeLog`] holds. Further ones cause a comparison of all keys.
 const LOGGED_CHANGES_MAX: usize = 50_000;
@@ -21,7 +21,7 @@ pub(crate) struct KeyChanges {
 /// The keys that have changed on a drive while some of its slots are being copied.
 #[derive(Default)]
 pub(crate) struct ChangeLog {
-    namespace: u16,
+    namespace: NamespaceId,
     slots: SlotMask,
     keys: BTreeMap<Arc<RecordKey>, KeyChanges>,
     len: usize,
@@ -30,7 +30,7 @@ pub(crate) struct ChangeLog {
 }
 
 impl ChangeLog {
-    pub(crate) fn new(namespace: u16, slots: SlotMask) -> Self {
+    pub(crate) fn new(namespace: NamespaceId, slots: SlotMask) -> Self {
         Self {
             namespace,
             slots,
@@ -47,7 +47,7 @@ impl ChangeLog {
         if fence.slot.namespace() != self.namespace || !self.slots.contains(fence.slot) {
             return;
         }
-        fence.slot = fence.slot.in_namespace(0);
+        fence.slot = fence.slot.in_namespace(NamespaceId::ZERO);
         if self.len >= LOGGED_CHANGES_MAX {
             let highest = self.overflows.entry(fence.slot).or_default();
             *highest = fence.epoch.max(*highest);
@@ -56,7 +56,7 @@ impl ChangeLog {
         self.len += 1;
         let changes = self
             .keys
-            .entry(Arc::new(record_key.in_namespace(0)))
+            .entry(Arc::new(record_key.in_namespace(NamespaceId::ZERO)))
             .or_insert(KeyChanges {
                 fence,
                 committed: BTreeSet::new(),

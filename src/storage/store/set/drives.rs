@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use drive::Drive;
 use parking_lot::Mutex;
+use types::DriveNumber;
 
 use crate::set::gate::Gate;
 use crate::set::member::Member;
@@ -17,11 +18,13 @@ pub(crate) struct Drives {
 
 impl Drives {
     /// Returns the drive with this number. It is offline unless it has been attached.
-    pub(crate) fn get(&self, number: u16) -> Arc<Member> {
+    pub(crate) fn get(&self, number: DriveNumber) -> Arc<Member> {
         let mut drives = self.by_number.lock();
-        let new = (0..=number).skip(drives.len());
+        let new = (0..=number.as_u16())
+            .map(DriveNumber::new)
+            .skip(drives.len());
         drives.extend(new.map(|number| Arc::new(Member::new(number, &self.gate))));
-        Arc::clone(&drives[usize::from(number)])
+        Arc::clone(&drives[number.index()])
     }
 
     /// Returns all drives, including those that the layout does not name.
@@ -34,7 +37,7 @@ impl Drives {
     pub(crate) fn merge_peer_log_positions(&self) {
         let drives = self.all();
         for (number, position) in drives.iter().flat_map(|drive| drive.log_positions().1) {
-            if let Some(drive) = drives.get(usize::from(number)) {
+            if let Some(drive) = drives.get(number.index()) {
                 drive.record_log_position(position);
             }
         }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use drive::{Drive, Fence, InlineFrames, Qualify, RecordKey, RecordsRequest, VersionSelector};
 use futures_util::future::join_all;
 use quorum::DriveMask;
-use types::{BucketId, Epoch, ObjectKey, SequenceNumber, Slot, SlotMask};
+use types::{BucketId, Epoch, NamespaceId, ObjectKey, SequenceNumber, Slot, SlotMask};
 
 use crate::error::Error;
 use crate::set::leaseholder::Lease;
@@ -62,10 +62,10 @@ pub(crate) async fn raise_fences(
 /// Raises the fences of all slots in one namespace of a whole drive to at least `epoch`.
 pub(crate) async fn raise_drive_fences(
     drive: &dyn Drive,
-    namespace: u16,
+    namespace: NamespaceId,
     epoch: Epoch,
 ) -> Result<(), drive::Error> {
-    let slots: Vec<Slot> = (0..Slot::COUNT).map(Slot::new).collect();
+    let slots: Vec<Slot> = Slot::all().collect();
     for batch in slots.chunks(FENCE_CONCURRENCY) {
         let request = |slot: &Slot| fence_request(Fence { slot: *slot, epoch }).qualify(namespace);
         let requests = batch.iter().map(request).collect::<Result<Vec<_>, _>>()?;

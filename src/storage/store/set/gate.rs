@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use drive::{Error, Fence, Scan};
 use layout::Layout;
-use types::{Epoch, Slot};
+use types::{Epoch, NamespaceId, Slot};
 
 const CLOSED_NAMESPACE: &str = "the request is for a layout that this node does not use";
 const OUTDATED_LAYOUT: &str = "the layout in the cluster state is older than the one on the drives";
@@ -35,7 +35,7 @@ struct RowEpochs {
 impl Default for Gate {
     fn default() -> Self {
         Self {
-            namespaces: (0..Slot::NAMESPACES).map(|_| OnceLock::new()).collect(),
+            namespaces: NamespaceId::all().map(|_| OnceLock::new()).collect(),
             open: AtomicU64::new(0),
             revision: AtomicU64::new(0),
             newest_revision: AtomicU64::new(0),
@@ -54,52 +54,54 @@ impl Gate {
             .into_iter()
             .chain([(layout.namespace, &layout.rows)])
         {
-            let epochs = self.namespaces[usize::from(namespace)].get_or_init(|| RowEpochs {
+            let epochs = self.namespaces[namespace.index()].get_or_init(|| RowEpochs {
                 rows: (0..Slot::COUNT).map(|_| Default::default()).collect(),
                 membership: AtomicU64::new(0),
             });
             for ((fence, membership), row) in epochs.rows.iter().zip(rows) {
-                fence.fetch_max(row.fence, Ordering::SeqCst);
-                membership.fetch_max(row.membership, Ordering::SeqCst);
+                fence.fetch_max(row.fence.as_u64(), Ordering::SeqCst);
+                membership.fetch_max(row.membership.as_u64(), Ordering::SeqCst);
                 epochs
                     .membership
-                    .fetch_max(row.membership, Ordering::SeqCst);
+                    .fetch_max(row.membership.as_u64(), Ordering::SeqCst);
             }
-            open |= 1 << namespace;
+            open |= 1 << namespace.index();
         }
         self.open.store(open, Ordering::SeqCst);
-        self.revision.store(layout.revision, Ordering::SeqCst);
+        self.revision
+            .store(layout.revision.as_u64(), Ordering::SeqCst);
         self.require_revision(layout.revision);
     }
 
     /// Rejects requests for as long as the layout in use is older than `revision`.
-    pub(crate) fn require_revision(&self, revision: u64) {
-        self.newest_revision.fetch_max(revision, Ordering::SeqCst);
+    pub(crate) fn require_revision(&self, revision: Epoch) {
+        self.newest_revision
+            .fetch_max(revision.as_u64(), Ordering::SeqCst);
     }
 
     /// Starts to reject requests if `revision` is older than the layout in use.
-    pub(crate) fn prepare(&self, revision: u64) {
-        self.revision.fetch_min(revision, Ordering::SeqCst);
+    pub(crate) fn prepare(&self, revision: Epoch) {
+        self.revision.fetch_min(revision.as_u64(), Ordering::SeqCst);
     }
 
-    pub(crate) fn revision(&self) -> u64 {
-        self.revision.load(Ordering::SeqCst)
+    pub(crate) fn revision(&self) -> Epoch {
+        Epoch::from_u64(self.revision.load(Ordering::SeqCst))
     }
 
     fn check(
         &self,
-        namespace: u16,
+        namespace: NamespaceId,
         known: Epoch,
         required: impl FnOnce(&RowEpochs) -> &AtomicU64,
     ) -> Result<(), Error> {
-        if self.newest_revision.load(Ordering::SeqCst) > self.revision() {
+        if self.newest_revision.load(Ordering::SeqCst) > self.revision().as_u64() {
             return Err(Error::Offline(OUTDATED_LAYOUT.into()));
         }
         let epochs = self
             .namespaces
-            .get(usize::from(namespace))
+            .get(namespace.index())
             .and_then(OnceLock::get)
-            .filter(|_| self.open.load(Ordering::SeqCst) & (1 << namespace) != 0)
+            .filter(|_| self.open.load(Ordering::SeqCst) & (1 << namespace.index()) != 0)
             .ok_or_else(|| Error::Offline(CLOSED_NAMESPACE.into()))?;
         let stored = Epoch::from_u64(required(epochs).load(Ordering::SeqCst));
         if known < stored {
@@ -124,7 +126,7 @@ impl Gate {
     /// Returns the check for a qualified scan, which spans all rows of its namespace.
     pub(super) fn scan_check(scan: &Scan) -> impl Fn(&Self) -> Result<(), Error> + use<> {
         let membership = scan.membership;
-        let namespace = scan.prefix.first().copied().map_or(u16::MAX, u16::from);
+        let namespace = NamespaceId::new(scan.prefix.first().copied().map_or(u16::MAX, u16::from));
         move |gate: &Self| gate.check(namespace, membership, |epochs| &epochs.membership)
     }
 }

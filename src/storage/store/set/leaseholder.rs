@@ -386,7 +386,7 @@ impl Leaseholder {
 
     /// Returns all leases that this process holds.
     pub(crate) fn leases(&self) -> Vec<Lease> {
-        let slots = (0..Slot::COUNT).map(Slot::new);
+        let slots = Slot::all();
         slots.filter_map(|slot| self.lease(slot).ok()).collect()
     }
 

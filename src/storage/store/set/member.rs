@@ -10,7 +10,7 @@ use bytes::Bytes;
 use drive::{Drive, DriveFuture, Error, ShardRead, ShardReader, Status};
 use layout::Admission;
 use parking_lot::Mutex;
-use types::{Epoch, Slot};
+use types::{DriveNumber, Epoch, NamespaceId};
 
 use crate::set::change_log::ChangeLog;
 use crate::set::gate::Gate;
@@ -24,9 +24,9 @@ const NOT_ATTACHED: &str = "this node has not attached the drive yet";
 /// and records changes in the [`ChangeLog`].
 pub(crate) struct Member {
     /// The drive's number in the layout.
-    pub(crate) number: u16,
+    pub(crate) number: DriveNumber,
     /// `None` for the whole drive, whose requests already name their namespace.
-    namespace: Option<u16>,
+    namespace: Option<NamespaceId>,
     /// `None` if requests are neither checked nor logged. See [`Self::unchecked`].
     gate: Option<Arc<Gate>>,
     pub(crate) shared: Arc<SharedState>,
@@ -49,7 +49,7 @@ pub(crate) struct SharedState {
 
 impl Member {
     /// Creates a whole drive, which is offline until [`Self::attach`].
-    pub(super) fn new(number: u16, gate: &Arc<Gate>) -> Self {
+    pub(super) fn new(number: DriveNumber, gate: &Arc<Gate>) -> Self {
         Self {
             number,
             namespace: None,
@@ -61,8 +61,8 @@ impl Member {
     }
 
     /// Returns one namespace of the same drive.
-    pub(crate) fn in_namespace(&self, namespace: u16) -> Self {
-        debug_assert!(namespace < Slot::NAMESPACES);
+    pub(crate) fn in_namespace(&self, namespace: NamespaceId) -> Self {
+        debug_assert!(namespace.is_valid());
         Self {
             number: self.number,
             namespace: Some(namespace),
@@ -75,7 +75,7 @@ impl Member {
 
     /// Like [`Self::in_namespace`], without the gate and the change log. Moves use it to read and
     /// delete slots that the drive has stopped serving.
-    pub(crate) fn unchecked(&self, namespace: u16) -> Result<Arc<dyn Drive>, Error> {
+    pub(crate) fn unchecked(&self, namespace: NamespaceId) -> Result<Arc<dyn Drive>, Error> {
         self.attached()?;
         Ok(Arc::new(Self {
             gate: None,
@@ -124,8 +124,7 @@ impl Member {
     /// a further loss would not change its status.
     pub(super) fn intact_since(&self) -> Option<Epoch> {
         let admission = self.admission();
-        (admission.in_quorum && self.status() != Status::Rebuilding)
-            .then_some(Epoch::from_u64(admission.epoch))
+        (admission.in_quorum && self.status() != Status::Rebuilding).then_some(admission.epoch)
     }
 
     /// Returns whether the drive was removed as destroyed from rows that are never rebuilt. Its

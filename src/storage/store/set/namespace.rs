@@ -10,7 +10,7 @@ use layout::{Layout, PositionState};
 use placement::{ConfiguredParity, StorageClasses};
 use quorum::DriveMask;
 use tokio::time::Instant;
-use types::{DeploymentId, Epoch, Geometry, Slot, SlotMask};
+use types::{DeploymentId, DriveNumber, Epoch, Geometry, NamespaceId, Slot, SlotMask};
 
 use crate::counters::Counters;
 use crate::encoding::buffers::InlineBudget;
@@ -51,7 +51,7 @@ const PEERS_PER_DRIVE: usize = 16;
 pub(crate) struct Namespace {
     pub(crate) deployment: DeploymentId,
     /// The namespace's number in the deployment.
-    pub(crate) id: u16,
+    pub(crate) id: NamespaceId,
     pub(crate) rows: Arc<Rows>,
     all_drives: Arc<Drives>,
     /// The drives, by number.
@@ -94,7 +94,7 @@ pub(crate) struct Namespace {
     pub(crate) background_commits: CommitSender,
     pub(crate) services: Arc<StoreServices>,
     /// See [`layout::Previous::given_up`].
-    pub(crate) given_up: parking_lot::RwLock<BTreeSet<u16>>,
+    pub(crate) given_up: parking_lot::RwLock<BTreeSet<DriveNumber>>,
     /// The other namespace of the running or last change of width.
     pub(crate) other: parking_lot::RwLock<Weak<Self>>,
     /// All relocating slots.
@@ -155,7 +155,7 @@ impl Namespace {
     ) -> Self {
         let (deployment, id) = (shared.deployment, layout.namespace);
         let member = |number| Arc::new(shared.drives.get(number).in_namespace(id));
-        let members = Vec::from_iter((0..).take(layout.drives.len()).map(member));
+        let members = Vec::from_iter(DriveNumber::all().take(layout.drives.len()).map(member));
         let classes = layout.classes(parity);
         let partitions = usize::from(layout.partitions);
         Self {
@@ -278,18 +278,20 @@ impl Namespace {
     }
 
     /// Returns the drive with this number. It is offline unless it has been attached.
-    pub(crate) fn member(&self, number: u16) -> Arc<Member> {
+    pub(crate) fn member(&self, number: DriveNumber) -> Arc<Member> {
         let mut members = self.members.lock();
-        let new = (0..=number).skip(members.len());
+        let new = (0..=number.as_u16())
+            .map(DriveNumber::new)
+            .skip(members.len());
         members
             .extend(new.map(|number| Arc::new(self.all_drives.get(number).in_namespace(self.id))));
-        Arc::clone(&members[usize::from(number)])
+        Arc::clone(&members[number.index()])
     }
 
     /// Sends all further requests to the drives that `layout` names.
     pub(crate) fn route_by(&self, layout: &Layout) {
         let members = Vec::from_iter(
-            (0..)
+            DriveNumber::all()
                 .take(layout.drives.len())
                 .map(|number| self.member(number)),
         );

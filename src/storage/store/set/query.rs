@@ -203,7 +203,7 @@ impl ErasureSet {
         // Other requests can include a sync or a long history.
         if records.is_ok() && is_lookup(request) {
             self.hedge.record(
-                self.drives[drive_index].member().number.into(),
+                self.drives[drive_index].member().number.index(),
                 started.elapsed(),
             );
         }

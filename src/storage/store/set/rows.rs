@@ -10,7 +10,7 @@ use parking_lot::RwLock;
 use quorum::DriveMask;
 use tokio::sync::watch;
 use tokio::time::{Instant, timeout_at};
-use types::{Epoch, NodeId, Slot, SlotMask};
+use types::{DriveNumber, Epoch, NodeId, Slot, SlotMask};
 
 use crate::set::member::Member;
 
@@ -49,7 +49,7 @@ pub(crate) struct Row {
 pub(super) struct Handover {
     pub(super) since: Epoch,
     /// The numbers of those drives.
-    pub(super) sources: Vec<u16>,
+    pub(super) sources: Vec<DriveNumber>,
     /// Whether all of them have returned and added their records.
     pub(super) is_merged: bool,
     /// Whether that can still happen.
@@ -58,12 +58,12 @@ pub(super) struct Handover {
 
 /// Returns the handovers of a row, by position.
 fn handovers(layout: &Layout, row: &layout::Row) -> BTreeMap<usize, Handover> {
-    let can_merge = |(source, is_merged): (&u16, &bool)| {
+    let can_merge = |(source, is_merged): (&DriveNumber, &bool)| {
         let entry = layout.drive(*source);
         *is_merged || entry.is_some_and(|entry| entry.role != DriveRole::Removed)
     };
     let handover = |arrival: &Arrival| Handover {
-        since: Epoch::from_u64(arrival.since),
+        since: arrival.since,
         sources: arrival.sources.keys().copied().collect(),
         is_merged: arrival.sources.values().all(|is_merged| *is_merged),
         can_merge: arrival.sources.iter().all(can_merge),
@@ -113,13 +113,13 @@ impl Row {
     }
 
     /// Returns whether a drive holds a position, or may have shards that its successor lacks.
-    pub(crate) fn depends_on(&self, drive: u16) -> bool {
+    pub(crate) fn depends_on(&self, drive: DriveNumber) -> bool {
         let mut unmerged = (self.handovers.values()).filter(|handover| !handover.is_merged);
         self.position_of(drive).is_some()
             || unmerged.any(|handover| handover.sources.contains(&drive))
     }
 
-    pub(crate) fn position_of(&self, drive: u16) -> Option<usize> {
+    pub(crate) fn position_of(&self, drive: DriveNumber) -> Option<usize> {
         self.members
             .iter()
             .position(|member| member.number == drive)
@@ -174,7 +174,7 @@ impl Table {
     ) -> Self {
         let holder = |(member, entry): (&Arc<Member>, &layout::DriveEntry)| Holder {
             member: Arc::clone(member),
-            is_local: local_node.is_none_or(|node| node.as_u64() == entry.node),
+            is_local: local_node.is_none_or(|node| node == entry.node),
             slots: SlotMask::default(),
             arriving: SlotMask::default(),
         };
@@ -206,7 +206,7 @@ impl Table {
             let before = previous.map(|table| table.row(slot));
             let states = Vec::from_iter((0..stored.drives.len()).map(|at| stored.state(at)));
             for (drive, state) in stored.drives.iter().zip(&states) {
-                let holder = &mut drives[usize::from(*drive)];
+                let holder = &mut drives[drive.index()];
                 holder.slots = holder.slots.or(slots);
                 if matches!(state, PositionState::Vacant | PositionState::Rebuilding) {
                     holder.arriving = holder.arriving.or(slots);
@@ -217,20 +217,20 @@ impl Table {
                     && layout.awaits_source(arrival)
             });
             let handovers = handovers(layout, stored);
-            let numbers = || stored.drives.iter().copied().map(usize::from);
+            let numbers = || stored.drives.iter().copied().map(DriveNumber::index);
             let is_unchanged = |row: &&Arc<Row>| {
                 has_same_domains
-                    && row.fence.as_u64() == stored.fence
+                    && row.fence == stored.fence
                     && row.states == states
                     && (row.awaits_source, &row.handovers) == (awaits_source, &handovers)
                     && row
                         .members
                         .iter()
-                        .map(|member| usize::from(member.number))
+                        .map(|member| member.number.index())
                         .eq(numbers())
             };
             let row = before.filter(is_unchanged).cloned().unwrap_or_else(|| {
-                let membership = Epoch::from_u64(stored.membership);
+                let membership = stored.membership;
                 let same_switch = before.filter(|row| row.membership == membership);
                 let [nodes, racks, zones] = [0, 1, 2]
                     .map(|level| group_positions(numbers().map(|drive| domains[drive][level])));
@@ -251,7 +251,7 @@ impl Table {
                     wide_domains: labeled.map(|level| levels[..=level].concat()).collect(),
                     nodes,
                     local: local_node.map(|_| local.map(|(position, _)| position).collect()),
-                    fence: Epoch::from_u64(stored.fence),
+                    fence: stored.fence,
                     membership,
                 })
             });
@@ -272,8 +272,8 @@ impl Table {
     }
 
     /// Returns whether two drives are known to be on the same node.
-    pub(crate) fn share_node(&self, drives: [u16; 2]) -> bool {
-        let [one, other] = drives.map(|drive| Some(self.domains.get(usize::from(drive))?[0]));
+    pub(crate) fn share_node(&self, drives: [DriveNumber; 2]) -> bool {
+        let [one, other] = drives.map(|drive| Some(self.domains.get(drive.index())?[0]));
         one.is_some() && one == other
     }
 

@@ -212,13 +212,21 @@ impl WaitBudget {
 
 #[cfg(test)]
 mod tests {
+    use types::{DriveNumber, NamespaceId};
+
     use super::*;
 
     const MS: Duration = Duration::from_millis(1);
 
     fn new_stragglers(count: u16) -> Stragglers {
         let drives = crate::set::drives::Drives::default();
-        let new_drive = |number| Arc::new(drives.get(number).in_namespace(0));
+        let new_drive = |number| {
+            Arc::new(
+                drives
+                    .get(DriveNumber::new(number))
+                    .in_namespace(NamespaceId::ZERO),
+            )
+        };
         Stragglers::new((0..count).map(new_drive).collect())
     }
 

@@ -12,7 +12,7 @@ use drive::{
 };
 use futures_util::future::{BoxFuture, join_all};
 
-use types::{BucketId, Epoch, ObjectKey};
+use types::{BucketId, DriveNumber, Epoch, NamespaceId, ObjectKey};
 
 use crate::commit::send_watermarks;
 use crate::protocol::partition::PartitionId;
@@ -27,7 +27,7 @@ use crate::store::Store;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct DriveInspection {
     /// The number of the drive. It can appear twice during a change of width.
-    pub drive: u16,
+    pub drive: DriveNumber,
     /// A description of each record, without object data, or the drive's error.
     pub records: Result<Vec<String>, String>,
 }
@@ -59,7 +59,7 @@ impl Store {
     }
 
     /// Returns the ID of each partition of a namespace.
-    pub fn partition_ids(&self, namespace: u16) -> Vec<PartitionId> {
+    pub fn partition_ids(&self, namespace: NamespaceId) -> Vec<PartitionId> {
         self.namespace(namespace)
             .iter()
             .flat_map(|namespace| namespace.partition_ids())
@@ -75,7 +75,7 @@ impl Store {
     }
 
     /// Returns the number of slots in which a drive holds a position.
-    pub fn slots_on_drive(&self, number: u16) -> usize {
+    pub fn slots_on_drive(&self, number: DriveNumber) -> usize {
         let parts = self.parts_in_use().into_iter();
         let own = parts.filter_map(|part| {
             Some(
@@ -84,7 +84,7 @@ impl Store {
                         .rows
                         .table()
                         .drives
-                        .get(usize::from(number))?
+                        .get(number.index())?
                         .slots,
                 ),
             )
@@ -94,13 +94,13 @@ impl Store {
     }
 
     /// Supplies a drive that was added at runtime. Repeated calls have no effect.
-    pub fn attach_drive(&self, number: u16, drive: Arc<dyn Drive>) {
+    pub fn attach_drive(&self, number: DriveNumber, drive: Arc<dyn Drive>) {
         self.shared.drives.get(number).attach(drive);
     }
 
     /// Returns a local drive in the only form in which other nodes may use it. It rejects requests
     /// from outdated rows, and records changes during a move (commit rule 12, moves).
-    pub fn export_drive(&self, number: u16) -> Arc<dyn Drive> {
+    pub fn export_drive(&self, number: DriveNumber) -> Arc<dyn Drive> {
         self.shared.drives.get(number)
     }
 
@@ -156,14 +156,14 @@ impl Store {
     ///
     /// An empty or damaged drive is rebuilt under this index before it counts toward quorum (commit
     /// rule 10, drive admission). All earlier grants and layouts must already have been applied.
-    pub fn admit_drive(&self, drive: u16, membership: Epoch) {
+    pub fn admit_drive(&self, drive: DriveNumber, membership: Epoch) {
         let admission = layout::Admission {
-            epoch: membership.as_u64(),
+            epoch: membership,
             in_quorum: false,
         };
         self.shared.drives.get(drive).set_admission(admission);
         for namespace in self.namespaces.all() {
-            if let Some(holder) = namespace.rows.table().drives.get(usize::from(drive)) {
+            if let Some(holder) = namespace.rows.table().drives.get(drive.index()) {
                 holder
                     .slots
                     .iter()
@@ -195,7 +195,7 @@ impl Store {
 
     /// Returns the highest log position that a drive is known to have reached. A drive that returns
     /// with a lower one has lost acknowledged writes.
-    pub fn known_log_position(&self, drive: u16) -> u64 {
+    pub fn known_log_position(&self, drive: DriveNumber) -> u64 {
         let drive = self.shared.drives.get(drive);
         self.shared.drives.merge_peer_log_positions();
         drive.known_log_position()
@@ -203,7 +203,7 @@ impl Store {
 
     /// Handles the return of an offline drive by requesting a heal scan for the writes that it
     /// missed.
-    pub fn on_drive_reattached(&self, drive: u16) {
+    pub fn on_drive_reattached(&self, drive: DriveNumber) {
         let drive = self.shared.drives.get(drive);
         drive.record_log_position(drive.log_positions().0);
         self.shared.drives.merge_peer_log_positions();

@@ -430,7 +430,7 @@ impl<'a> Expirer<'a> {
 /// Returns the slot whose leaseholder scans a set. The stride is near the golden section of the
 /// slots, so that consecutive sets get different nodes.
 fn scanner_slot(partition: PartitionId) -> Slot {
-    let [namespace, index] = [partition.namespace, partition.index].map(usize::from);
+    let [namespace, index] = [partition.namespace.index(), partition.index.into()];
     let slot = (namespace * 101 + index) * 633 % usize::from(Slot::COUNT);
     Slot::new(slot as u16)
 }

@@ -9,7 +9,7 @@ use futures_util::future::BoxFuture;
 use proto::Convert;
 use proto::forward::{ForwardRequest, ForwardResponse};
 use tokio::time::{Instant, sleep};
-use types::{BucketId, SequenceNumber, Slot};
+use types::{BucketId, NamespaceId, SequenceNumber, Slot};
 
 use crate::error::{Cause, Error};
 use crate::heal::damage::resolve_damage;
@@ -320,7 +320,7 @@ impl Store {
 
     async fn execute(
         &self,
-        namespace: u16,
+        namespace: NamespaceId,
         record_key: &Arc<RecordKey>,
         op: &KeyOp,
     ) -> ForwardResult {

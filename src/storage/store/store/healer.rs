@@ -9,7 +9,7 @@ use futures_util::future::{BoxFuture, select, select_all};
 use layout::PositionState;
 use proto::Convert;
 use tokio::sync::{Mutex, MutexGuard};
-use types::{BucketId, ObjectKey, SlotMask};
+use types::{BucketId, DriveNumber, NamespaceId, ObjectKey, SlotMask};
 
 use crate::error::{Cause, Error};
 use crate::heal::HealMode;
@@ -52,7 +52,7 @@ pub struct Healer<'a> {
 fn survives(
     namespace: &Namespace,
     tracked: &ReplicationState,
-    is_stopping: impl Fn(u16) -> bool,
+    is_stopping: impl Fn(DriveNumber) -> bool,
 ) -> bool {
     tracked.is_readable_from(namespace.rows.row(tracked.slot).select(|state, member| {
         state != PositionState::Vacant && !member.is_offline() && !is_stopping(member.number)
@@ -140,7 +140,7 @@ impl<'a> Healer<'a> {
 
     /// Returns whether a drive can lose these ranges of its index: in each of its rows, all other
     /// drives count toward quorum and have a shard of every version in them. Heals those versions.
-    pub fn is_redundant(self, drive: u16, ranges: &'a [IndexRange]) -> BoxFuture<'a, bool> {
+    pub fn is_redundant(self, drive: DriveNumber, ranges: &'a [IndexRange]) -> BoxFuture<'a, bool> {
         Box::pin(async move {
             for namespace in self.store.namespaces.all() {
                 if !is_redundant(&namespace, drive, ranges).await {
@@ -270,14 +270,14 @@ impl<'a> Healer<'a> {
     }
 
     /// Returns the number of offline drives that hold a position in a namespace.
-    pub fn offline_drives_in(self, namespace: u16) -> usize {
+    pub fn offline_drives_in(self, namespace: NamespaceId) -> usize {
         self.store
             .namespace(namespace)
             .map_or(0, |namespace| namespace.offline_drives())
     }
 
     /// Returns whether this node has a position in the namespace whose rebuild is not complete.
-    pub fn needs_rebuild(self, namespace: u16) -> bool {
+    pub fn needs_rebuild(self, namespace: NamespaceId) -> bool {
         self.store
             .namespace(namespace)
             .is_ok_and(|namespace| !namespace.rebuild_status().1.is_empty())
@@ -292,7 +292,7 @@ impl<'a> Healer<'a> {
 
     /// Creates the rebuild of those positions. It resumes from the `position` of an earlier rebuild,
     /// if one is given.
-    pub fn rebuild(self, namespace: u16, position: Option<&[u8]>) -> Option<Rebuild> {
+    pub fn rebuild(self, namespace: NamespaceId, position: Option<&[u8]>) -> Option<Rebuild> {
         Some(Rebuild::new(
             &self.store.namespace(namespace).ok()?,
             &self.store.queue,
@@ -389,7 +389,7 @@ impl<'a> Healer<'a> {
     /// unreadable, although heal could prevent that now. Prioritises the heal of such versions.
     ///
     /// `is_stopping` receives a drive number.
-    pub fn depends_on_drives(self, is_stopping: impl Fn(u16) -> bool) -> bool {
+    pub fn depends_on_drives(self, is_stopping: impl Fn(DriveNumber) -> bool) -> bool {
         let depends = |namespace: &&Arc<Namespace>| {
             namespace.prioritize_heal(|state| !survives(namespace, state, &is_stopping))
         };
@@ -402,7 +402,7 @@ impl<'a> Healer<'a> {
     }
 
     /// Like [`Self::depends_on_drives`], including the versions that heal cannot improve now.
-    pub fn needs_drives(self, is_stopping: impl Fn(u16) -> bool) -> bool {
+    pub fn needs_drives(self, is_stopping: impl Fn(DriveNumber) -> bool) -> bool {
         let needs = |namespace: &Arc<Namespace>| {
             namespace.any_tracked(|state| !survives(namespace, state, &is_stopping))
         };
@@ -461,7 +461,7 @@ impl<'a> Healer<'a> {
             let namespaces = self.store.namespaces.all();
             let lists = namespaces
                 .iter()
-                .map(|namespace| (usize::from(namespace.id), &namespace.unhealed));
+                .map(|namespace| (namespace.id.index(), &namespace.unhealed));
             let current = encode_checkpoint(&lists.collect::<Vec<_>>());
             if current != *checkpoint
                 && self
@@ -493,7 +493,9 @@ impl<'a> Healer<'a> {
         for list in &lists {
             let mut rest = list.as_ref();
             while let Some((number, record_key)) = decode_entry(&mut rest) {
-                if let Ok(namespace) = self.store.namespace(number) {
+                if let Ok(id) = u16::try_from(number).map(NamespaceId::new)
+                    && let Ok(namespace) = self.store.namespace(id)
+                {
                     namespace.unhealed.mark_unrepaired(&record_key);
                 }
             }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 use layout::{Admission, Layout};
 use placement::{ConfiguredParity, StorageClasses};
-use types::Epoch;
+use types::{DriveNumber, NamespaceId};
 
 use crate::commit::{BackgroundCommitter, run_watermark_loop};
 use crate::namespaces::NamespaceMap;
@@ -48,7 +48,7 @@ impl Store {
         let mut applied = self.applied.lock();
         let gate = &self.shared.drives.gate;
         gate.prepare(layout.revision);
-        for (number, admission) in (0..).zip(admissions) {
+        for (number, admission) in DriveNumber::all().zip(admissions) {
             self.shared.drives.get(number).set_admission(*admission);
         }
         let before = self.namespaces.snapshot();
@@ -97,7 +97,7 @@ impl Store {
         apply_grants();
         for (namespace, layout) in both() {
             for (slot, row) in layout.slots() {
-                let fence = Epoch::from_u64(row.effective_fence(admissions));
+                let fence = row.effective_fence(admissions);
                 namespace.leaseholder.admit(slot, fence);
             }
         }
@@ -128,7 +128,7 @@ impl Store {
     /// Runs a task for each namespace, and cancels it when that is retired. Never returns.
     pub fn run_for_each_namespace<'a>(
         &'a self,
-        run: impl Fn(u16) -> BoxFuture<'a, ()> + Send + Sync + 'a,
+        run: impl Fn(NamespaceId) -> BoxFuture<'a, ()> + Send + Sync + 'a,
     ) -> BoxFuture<'a, ()> {
         Box::pin(
             self.namespaces

@@ -12,7 +12,7 @@ use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use layout::RowRef;
 use tokio::time::timeout;
-use types::{Epoch, Slot, SlotMask};
+use types::{DriveNumber, Epoch, NamespaceId, Slot, SlotMask};
 
 use crate::heal::rebuild::verified_positions;
 use crate::set::drives::Drives;
@@ -44,27 +44,27 @@ impl Mover {
     }
 
     /// Returns the namespace whose positions it moves.
-    pub fn namespace(&self) -> u16 {
+    pub fn namespace(&self) -> NamespaceId {
         self.namespace.id
     }
 
     /// Returns the revision of the layout that this node's drives enforce.
-    pub fn enforced_revision(&self) -> u64 {
+    pub fn enforced_revision(&self) -> Epoch {
         self.drives.gate.revision()
     }
 
     /// Makes the drives reject requests until a layout of at least this revision is applied.
-    pub fn require_revision(&self, revision: u64) {
+    pub fn require_revision(&self, revision: Epoch) {
         self.drives.gate.require_revision(revision);
     }
 
     /// Returns a drive's location for messages.
-    pub fn endpoint(&self, drive: u16) -> String {
+    pub fn endpoint(&self, drive: DriveNumber) -> String {
         self.namespace.member(drive).endpoint()
     }
 
     /// Returns the status of a drive.
-    pub fn drive_status(&self, drive: u16) -> Status {
+    pub fn drive_status(&self, drive: DriveNumber) -> Status {
         self.namespace.member(drive).status()
     }
 
@@ -101,7 +101,7 @@ impl Mover {
     pub fn transfer(
         &self,
         kind: TransferKind,
-        source: u16,
+        source: DriveNumber,
         routes: BTreeMap<Slot, Route>,
     ) -> Transfer {
         Transfer::new(&self.namespace, kind, source, routes)
@@ -113,8 +113,8 @@ impl Mover {
     /// of them. A slot that has been moved back since is then protected by its higher fence.
     pub fn purge(
         &self,
-        drive: u16,
-        namespace: u16,
+        drive: DriveNumber,
+        namespace: NamespaceId,
         slots: SlotMask,
         fence: Epoch,
     ) -> Option<Purge> {
@@ -127,14 +127,17 @@ impl Mover {
     }
 
     /// Returns the retired namespaces that a local drive has deleted, or `None` if it is offline.
-    pub fn purged_namespaces(&self, drive: u16) -> BoxFuture<'_, Option<BTreeSet<u16>>> {
+    pub fn purged_namespaces(
+        &self,
+        drive: DriveNumber,
+    ) -> BoxFuture<'_, Option<BTreeSet<NamespaceId>>> {
         Box::pin(async move {
             let found = self.drives.get(drive).meta_scan(PURGED_KEY).await.ok()?;
             Some(
                 found
                     .into_iter()
                     .flat_map(|(_, value)| value)
-                    .map(u16::from)
+                    .map(|stored| NamespaceId::new(stored.into()))
                     .collect(),
             )
         })
@@ -143,12 +146,12 @@ impl Mover {
     /// Stores the [`Self::purged_namespaces`] of a local drive. Returns `None` on failure.
     pub fn save_purged_namespaces(
         &self,
-        drive: u16,
-        purged: &BTreeSet<u16>,
+        drive: DriveNumber,
+        purged: &BTreeSet<NamespaceId>,
     ) -> BoxFuture<'_, Option<()>> {
         let value = purged
             .iter()
-            .filter_map(|namespace| u8::try_from(*namespace).ok());
+            .filter_map(|namespace| u8::try_from(namespace.as_u16()).ok());
         let write = MetaWrite {
             key: PURGED_KEY,
             value: Some(value.collect()),
@@ -159,18 +162,18 @@ impl Mover {
     /// Returns the admission epoch at which a local drive last purged its unassigned slots.
     ///
     /// The value is not persisted. It is 0 until this process completes a purge.
-    pub fn purged_admission(&self, drive: u16) -> u64 {
+    pub fn purged_admission(&self, drive: DriveNumber) -> Epoch {
         let drive = self.drives.get(drive);
-        drive.shared.purged_admission.load(Ordering::Acquire)
+        Epoch::from_u64(drive.shared.purged_admission.load(Ordering::Acquire))
     }
 
     /// Sets the [`Self::purged_admission`] of a local drive.
-    pub fn set_purged_admission(&self, drive: u16, epoch: u64) {
+    pub fn set_purged_admission(&self, drive: DriveNumber, epoch: Epoch) {
         let drive = self.drives.get(drive);
         drive
             .shared
             .purged_admission
-            .store(epoch, Ordering::Release);
+            .store(epoch.as_u64(), Ordering::Release);
     }
 
     /// Returns this node's positions whose rebuild is complete, each with whether its slot has a

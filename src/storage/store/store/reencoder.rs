@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use drive::{Drive, RecordKey, Status};
 use futures_util::future::BoxFuture;
-use types::{BucketId, DataLocation, ObjectKey, VersionId};
+use types::{BucketId, DataLocation, NamespaceId, ObjectKey, VersionId};
 
 use crate::error::Error;
 use crate::list::ListRequest;
@@ -50,7 +50,7 @@ pub struct ParityPage {
 
 impl Store {
     /// Returns the handle for parity changes, or `None` if this process lacks the namespace.
-    pub fn reencoder(&self, namespace: u16) -> Option<Reencoder<'_>> {
+    pub fn reencoder(&self, namespace: NamespaceId) -> Option<Reencoder<'_>> {
         let namespace = self.namespace(namespace).ok()?;
         Some(Reencoder {
             store: self,

@@ -8,7 +8,7 @@ use drive::{KeySpace, RecordKey, VersionSelector};
 use futures_util::future::{BoxFuture, join_all};
 use quorum::{DriveMask, ProtocolRule, is_rule_disabled};
 use tokio::time::Instant;
-use types::{Epoch, RecordKind, Slot, SlotMask};
+use types::{DriveNumber, Epoch, RecordKind, Slot, SlotMask};
 
 use crate::commit::recovery::{UNDECIDABLE, recover_key};
 use crate::error::{Cause, Error};
@@ -42,7 +42,7 @@ const KEYS_PER_STEP_MAX: usize = 512;
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct RelocationObstacles {
     /// The drives with too little space, each with the most bytes that a key needs there.
-    pub space_shortages: BTreeMap<u16, u64>,
+    pub space_shortages: BTreeMap<DriveNumber, u64>,
     /// The last other failure. It is left out if the status of the drives explains it.
     pub error: Option<Error>,
 }
@@ -175,7 +175,11 @@ impl<'a> Relocator<'a> {
 
     /// Sets the measured space of the drives, and the number of nodes that write to them. Copies to
     /// a drive without a report are not limited.
-    pub fn report_space(self, drives: impl IntoIterator<Item = (u16, DriveSpace)>, nodes: usize) {
+    pub fn report_space(
+        self,
+        drives: impl IntoIterator<Item = (DriveNumber, DriveSpace)>,
+        nodes: usize,
+    ) {
         self.store.relocator_state.space.report(drives, nodes);
     }
 

@@ -17,7 +17,7 @@ use placement::Location;
 use quorum::{KeyOwner, ProtocolRule, is_rule_disabled};
 use tokio::sync::OwnedRwLockReadGuard;
 use tokio::time::timeout;
-use types::{BucketId, ObjectKey, RecordHeader, Slot};
+use types::{BucketId, NamespaceId, ObjectKey, RecordHeader, Slot};
 
 use crate::error::{Cause, Error};
 use crate::list::KeyLocator;
@@ -82,8 +82,7 @@ impl Store {
     }
 
     /// Returns the namespace with this number in the deployment.
-    pub(crate) fn namespace(&self, id: impl TryInto<u16>) -> Result<Arc<Namespace>, Error> {
-        let id = id.try_into().map_err(|_| NO_SET)?;
+    pub(crate) fn namespace(&self, id: NamespaceId) -> Result<Arc<Namespace>, Error> {
         self.namespaces.snapshot().get(id).cloned().ok_or(NO_SET)
     }
 
@@ -396,7 +395,7 @@ impl Store {
             return Ok(());
         }
         let mut fences = Vec::new();
-        for slot in (0..Slot::COUNT).map(Slot::new) {
+        for slot in Slot::all() {
             let namespaces = map.source(slot).into_iter().chain([&map.owner]);
             fences.extend(namespaces.map(|namespace| {
                 (

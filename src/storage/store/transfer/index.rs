@@ -19,7 +19,7 @@ pub(super) type KeyRecords = BTreeMap<(SequenceNumber, SequenceNumber), ScanReco
 
 /// Returns a membership index that no drive rejects. A transfer relies on its fences instead.
 pub(super) fn any_membership() -> Epoch {
-    Epoch::from_u64(u64::MAX)
+    Epoch::MAX
 }
 
 /// Iterates over the keys of a drive. It may also return keys of other slots.

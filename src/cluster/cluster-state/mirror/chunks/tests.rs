@@ -7,7 +7,7 @@ use drive::{
     Commit, CommitAck, Discard, DriveFuture, DriveRecords, Fault, Identity, MemoryDrive,
     RecordsRequest, Scan, ScanPage, ShardReader, ShardStager, StageRequest, WatermarkUpdate,
 };
-use types::DataId;
+use types::{DataId, DriveNumber};
 
 use super::*;
 use crate::mirror::{MirrorScan, PeerFallback, Records, read_only_records, repair_drives};
@@ -92,7 +92,7 @@ impl Drive for LimitedDrive {
     fn read_shards(&self, files: Arc<[DataId]>) -> Box<dyn ShardReader> {
         self.memory_drive.read_shards(files)
     }
-    fn log_positions(&self) -> (u64, Vec<(u16, u64)>) {
+    fn log_positions(&self) -> (u64, Vec<(DriveNumber, u64)>) {
         self.memory_drive.log_positions()
     }
 }

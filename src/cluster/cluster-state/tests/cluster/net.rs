@@ -15,6 +15,7 @@ use futures_util::future::{BoxFuture, join_all};
 use parking_lot::Mutex;
 use proto::raft::Request;
 use tokio::time::{sleep, timeout};
+use types::NodeId;
 
 const TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -54,7 +55,7 @@ impl Net {
             && *self.broken_link.lock() != [one, other].into()
     }
 
-    fn live_nodes(&self) -> Vec<u64> {
+    fn live_nodes(&self) -> Vec<NodeId> {
         if *self.hides_live_nodes.lock() {
             return Vec::new();
         }
@@ -64,6 +65,7 @@ impl Net {
             .keys()
             .copied()
             .filter(|node| !isolated.contains(node))
+            .map(NodeId::new)
             .collect()
     }
 
@@ -102,9 +104,9 @@ struct TestTransport {
 }
 
 impl RaftTransport for TestTransport {
-    fn call(&self, to: u64, request: Request, time_limit: Duration) -> TransportFuture {
+    fn call(&self, to: NodeId, request: Request, time_limit: Duration) -> TransportFuture {
         let net = Arc::clone(&self.net);
-        let node = self.node;
+        let (node, to) = (self.node, to.as_u64());
         let lost = || RaftTransportError::NoResponse("lost".to_owned());
         let response = async move {
             if !net.is_connected(node, to) || net.drops_request(&request) {
@@ -121,7 +123,7 @@ impl RaftTransport for TestTransport {
             let handle =
                 handle.ok_or(RaftTransportError::Unreachable("node is down".to_owned()))?;
             let is_dropped = net.drops_response(node, &request);
-            let response = handle.handle_request(node, request).await;
+            let response = handle.handle_request(NodeId::new(node), request).await;
             if !net.is_connected(node, to) {
                 return std::future::pending().await;
             }
@@ -230,11 +232,11 @@ impl Cluster {
             snapshot_every: cluster_state::SNAPSHOT_INTERVAL_ENTRIES,
             drives: self.drives(node),
             cipher: self.ciphers[&node].clone(),
-            node,
+            node: NodeId::new(node),
             nodes: self
                 .drives
                 .keys()
-                .map(|node| (*node, NodeConfig::default()))
+                .map(|node| (NodeId::new(*node), NodeConfig::default()))
                 .collect(),
             removed_nodes: Default::default(),
             transport: Arc::new(TestTransport {
@@ -254,8 +256,11 @@ impl Cluster {
 
     /// Starts a node as a single-node deployment.
     pub(crate) async fn start_single_node(&self, node: u64) {
-        let config =
-            ClusterStateConfig::single_node(self.drives(node), self.ciphers[&node].clone(), node);
+        let config = ClusterStateConfig::single_node(
+            self.drives(node),
+            self.ciphers[&node].clone(),
+            NodeId::new(node),
+        );
         let handle = ClusterState::open(config).await.unwrap();
         self.net.nodes.lock().insert(node, handle);
     }
@@ -273,14 +278,17 @@ impl Cluster {
             net: Arc::clone(&self.net),
             node,
         };
-        let others = self.nodes_except(&[node]);
+        let others = Vec::from_iter(self.nodes_except(&[node]).into_iter().map(NodeId::new));
         let statuses =
             query_raft_status(Arc::new(transport), &others, Duration::from_secs(1)).await;
         let local = LocalRaftState::read(self.drives(node), &self.ciphers[&node]).await;
         let local = local.unwrap();
-        local.check_recovery(node, &statuses)?;
+        local.check_recovery(NodeId::new(node), &statuses)?;
         let state = State::clone(&local.state());
-        Ok(local.force_new_cluster(node, state, 0).await.unwrap())
+        Ok(local
+            .force_new_cluster(NodeId::new(node), state, 0)
+            .await
+            .unwrap())
     }
 
     pub(crate) fn wipe(&self, node: u64) {
@@ -307,7 +315,7 @@ impl Cluster {
         let elected = async {
             loop {
                 if let Some(leader) = find_leader() {
-                    return leader;
+                    return leader.as_u64();
                 }
                 sleep(Duration::from_millis(10)).await;
             }

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use cluster_state::{Command, LeaseGrant, RecoveryCheckError};
 use tokio::time::{sleep, timeout};
+use types::{NodeId, Slot};
 
 use crate::TIMEOUT;
 use crate::net::{Cluster, create};
@@ -13,7 +14,9 @@ async fn wait_joined(cluster: &Cluster, nodes: &[u64], generation: u16, bucket: 
     for node in nodes {
         let handle = cluster.node(*node);
         let joined = async {
-            while handle.view().generation != generation || !handle.voters().contains(node) {
+            while handle.view().generation != generation
+                || !handle.voters().contains(&NodeId::new(*node))
+            {
                 sleep(Duration::from_millis(20)).await;
             }
         };
@@ -48,7 +51,7 @@ async fn recovery_is_rejected_with_quorum_or_more_recent_peer() {
     cluster.crash(3).await;
     assert_eq!(
         cluster.recover(1).await,
-        Err(RecoveryCheckError::PeerAhead(4))
+        Err(RecoveryCheckError::PeerAhead(NodeId::new(4)))
     );
     // The rejected attempts must not have changed anything.
     for node in [1, 2, 3] {
@@ -62,9 +65,9 @@ async fn recovery_is_rejected_with_quorum_or_more_recent_peer() {
 #[tokio::test]
 async fn all_nodes_join_recovered_survivor() {
     let cluster = Cluster::bootstrap(4).await;
-    let slots = vec![1, 2];
+    let slots = vec![Slot::new(1), Slot::new(2)];
     let grant = LeaseGrant {
-        node: 2,
+        node: NodeId::new(2),
         incarnation: 9,
         slots,
     };

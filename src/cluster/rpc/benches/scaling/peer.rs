@@ -11,7 +11,7 @@ use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{Instant, sleep, sleep_until};
 use tokio_rustls::TlsAcceptor;
-use types::{DeploymentId, DriveId, NodeId};
+use types::{DeploymentId, DriveId, DriveNumber, NodeId};
 
 use crate::memory::StubDrive;
 
@@ -38,7 +38,7 @@ fn identity(number: u16) -> Identity {
     Identity {
         deployment: DeploymentId::from_bytes([1; 16]),
         drive: DriveId::from_bytes([2; 16]),
-        number,
+        number: DriveNumber::new(number),
     }
 }
 
@@ -82,7 +82,7 @@ impl Peer {
                 frame: vec![7; FRAME_LEN].into(),
                 request_time: REQUEST_TIME,
             };
-            server.attach_drive(number, Arc::new(drive));
+            server.attach_drive(DriveNumber::new(number), Arc::new(drive));
         }
         let acceptor = TlsAcceptor::from(credentials(PEER).server());
         let address = listen(move |stream| {

@@ -11,7 +11,7 @@ use drive::{
     RecordsRequest, Scan, ScanPage, ShardRead, ShardReader, ShardStager, StageRequest, StagedShard,
     Status, WatermarkUpdate,
 };
-use types::DataId;
+use types::{DataId, DriveNumber};
 
 pub(crate) struct StubDrive {
     pub(crate) identity: Identity,
@@ -111,7 +111,7 @@ impl Drive for StubDrive {
     fn meta_scan(&self, _: Bytes) -> DriveFuture<Vec<(Bytes, Bytes)>> {
         unsupported()
     }
-    fn log_positions(&self) -> (u64, Vec<(u16, u64)>) {
+    fn log_positions(&self) -> (u64, Vec<(DriveNumber, u64)>) {
         (0, Vec::new())
     }
 }

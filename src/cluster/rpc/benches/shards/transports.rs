@@ -28,7 +28,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 use tonic::body::Body;
 use tonic_prost::ProstCodec;
-use types::{BucketId, DataId, DeploymentId, DriveId, NodeId, ObjectKey};
+use types::{BucketId, DataId, DeploymentId, DriveId, DriveNumber, NodeId, ObjectKey};
 
 use crate::memory::StubDrive;
 use crate::plain::{Frames, connection, credentials};
@@ -282,7 +282,7 @@ impl SarsenRpc {
         let identity = Identity {
             deployment: DeploymentId::from_bytes([1; 16]),
             drive: DriveId::from_bytes([2; 16]),
-            number: 0,
+            number: DriveNumber::new(0),
         };
         let server = RpcServer::new(NodeId::new(2));
         let memory = StubDrive {
@@ -290,7 +290,7 @@ impl SarsenRpc {
             frame: frame.clone(),
             request_time: Duration::ZERO,
         };
-        server.attach_drive(0, Arc::new(memory));
+        server.attach_drive(DriveNumber::new(0), Arc::new(memory));
         let listener = TcpListener::bind("127.0.0.1:0")
             .await
             .expect("failed to bind");

@@ -56,7 +56,7 @@ pub(crate) struct PhaseResult {
 type NodeResults = BTreeMap<NodeId, Result<PhaseResult, String>>;
 
 fn key(node: NodeId, number: u64) -> Result<ObjectKey, String> {
-    let key = ObjectKey::parse(&format!("{}/{number}", node.as_u64()));
+    let key = ObjectKey::parse(&format!("{}/{number}", node));
     key.map_err(|error| error.to_string())
 }
 

@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use cluster_state::{RaftTransport, RaftTransportError, TransportFuture};
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
+use types::NodeId;
 
 use super::*;
 
@@ -22,9 +23,9 @@ struct Net {
 struct TestTransport(Arc<Net>, u64);
 
 impl RaftTransport for TestTransport {
-    fn call(&self, to: u64, request: proto::raft::Request, within: Duration) -> TransportFuture {
+    fn call(&self, to: NodeId, request: proto::raft::Request, within: Duration) -> TransportFuture {
         let net = Arc::clone(&self.0);
-        let from = self.1;
+        let (from, to) = (self.1, to.as_u64());
         Box::pin(async move {
             let unreachable = |reason: &str| RaftTransportError::Unreachable(reason.to_owned());
             if net.partitioned.load(Ordering::SeqCst) && (from == 1 || to == 1) {
@@ -33,7 +34,11 @@ impl RaftTransport for TestTransport {
             }
             let cluster_state = net.nodes.lock().get(&to).cloned();
             let cluster_state = cluster_state.ok_or_else(|| unreachable("node is down"))?;
-            let response = timeout(within, cluster_state.handle_request(from, request)).await;
+            let response = timeout(
+                within,
+                cluster_state.handle_request(NodeId::new(from), request),
+            )
+            .await;
             let response =
                 response.map_err(|_| RaftTransportError::NoResponse("timed out".to_owned()))?;
             response.map_err(|error| unreachable(&error.to_string()))
@@ -45,12 +50,14 @@ async fn start_cluster(net: &Arc<Net>) {
     let secret = ClusterSecret::generate().unwrap();
     for node in 1..=3 {
         let config = ClusterStateConfig {
-            nodes: (1..=3).map(|node| (node, Default::default())).collect(),
+            nodes: (1..=3)
+                .map(|node| (NodeId::new(node), Default::default()))
+                .collect(),
             transport: Arc::new(TestTransport(Arc::clone(net), node)),
             ..ClusterStateConfig::single_node(
                 vec![drive(u16::try_from(node).unwrap())],
                 secret.clone(),
-                node,
+                NodeId::new(node),
             )
         };
         let cluster_state = ClusterState::open(config).await.unwrap();

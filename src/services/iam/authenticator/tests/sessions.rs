@@ -11,7 +11,7 @@ use s3_types::ErrorCode::{
     ExpiredToken, InvalidAccessKeyId, InvalidTokenId, SignatureDoesNotMatch,
 };
 use tokio::runtime::Runtime;
-use types::{BucketName, ObjectKey};
+use types::{BucketName, Epoch, ObjectKey};
 
 use super::*;
 
@@ -78,7 +78,7 @@ async fn create_session(iam: &Iam, owner: Owner, policy: Option<&str>) -> Derive
         revoke_type: None,
         access_key: Credential::random().unwrap().access_key,
         owner,
-        generation: generation.unwrap(),
+        generation: generation.unwrap().as_u64(),
         expires_ms: NOW + 1,
         policy: policy.map(str::to_owned),
         claims: BTreeMap::new(),
@@ -113,7 +113,7 @@ async fn create_service_account(iam: &Iam, policy: Option<&str>) -> DerivedCrede
         name: String::new(),
         description: String::new(),
         federated: None,
-        revision: 0,
+        revision: Epoch::ZERO,
     });
     let replaces = None;
     change(iam, IdentityChange::SetServiceAccount { key, replaces }).await;

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use futures_util::future::join_all;
 use store::{INLINE_MAX, Preconditions, PutParams, Versioning};
 use tokio::time::{sleep, timeout};
-use types::{Geometry, StorageClass};
+use types::{Geometry, NamespaceId, StorageClass};
 
 use crate::clients::{key, now};
 use crate::nemesis::FaultSet;
@@ -173,7 +173,7 @@ async fn wait_until_healed(world: &World, keys: usize) -> Result<(), String> {
     for number in 0..keys {
         let newest = world.bays[0].iter().map(|bay| {
             let record = world
-                .records(&bay.drive(), 0, number)?
+                .records(&bay.drive(), NamespaceId::ZERO, number)?
                 .first()?
                 .record
                 .clone()?;

@@ -20,7 +20,7 @@ use drive::{
 };
 use parking_lot::Mutex;
 use tokio::time::{sleep, timeout};
-use types::{DataId, DriveId, Epoch, RecordHeader, SequenceNumber, Slot};
+use types::{DataId, DriveId, DriveNumber, Epoch, RecordHeader, SequenceNumber, Slot};
 
 use crate::handles::{Handle, OpenStage};
 use crate::mutants::{self, Mutant};
@@ -165,7 +165,7 @@ struct CachedStatus {
     identity: Identity,
     status: Status,
     /// The result of [`Drive::log_positions`]: the drive's own position, and those of its peers.
-    log_positions: (u64, Vec<(u16, u64)>),
+    log_positions: (u64, Vec<(DriveNumber, u64)>),
     missed_polls: u32,
 }
 
@@ -267,7 +267,7 @@ impl DriveClient {
     /// Returns the membership index that a read carries.
     fn membership(&self, known: Epoch) -> Epoch {
         if self.mutant == Some(Mutant::ReadAnyRow) {
-            Epoch::from_u64(u64::MAX)
+            Epoch::MAX
         } else {
             known
         }
@@ -413,7 +413,7 @@ fn log_result<T: Send + 'static>(
     Box::pin(async move {
         let response = response.await;
         let error = response.as_ref().err();
-        tracing::debug!(at = ?net.elapsed(), drive, ?error, "{description}");
+        tracing::debug!(at = ?net.elapsed(), %drive, ?error, "{description}");
         response
     })
 }
@@ -670,7 +670,7 @@ impl Drive for DriveClient {
         }
     }
 
-    fn log_positions(&self) -> (u64, Vec<(u16, u64)>) {
+    fn log_positions(&self) -> (u64, Vec<(DriveNumber, u64)>) {
         if self.is_local() {
             self.bay.drive().log_positions()
         } else {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use drive::{Drive, MemoryDrive, QueueEntryId, RecordKey, Status};
 use layout::{ArrivalPhase, Layout};
-use types::{ObjectKey, SequenceNumber, Slot, VersionId};
+use types::{DriveNumber, ObjectKey, SequenceNumber, Slot, VersionId};
 
 use crate::drives::describe_key;
 use crate::oracles::scan_drive;
@@ -20,14 +20,14 @@ pub(crate) fn observe_layout(world: &World, layout: &Layout, index: u64) {
     for slot in world.contended_slots() {
         let slot = slot.in_namespace(layout.namespace);
         let row = &layout.rows[slot.index()];
-        if layout.revision == index {
+        if layout.revision.as_u64() == index {
             tracing::debug!(at = ?world.net.elapsed(), index, "{slot:?}: {row:?}");
         }
         if let Some(next) = row.transfer.and(row.moves.first()) {
             world.bay(next.target).incoming.lock().insert(slot);
         }
         for (position, arrival) in &row.arrivals {
-            if (arrival.phase, arrival.since) == (ArrivalPhase::Joining, index) {
+            if (arrival.phase, arrival.since.as_u64()) == (ArrivalPhase::Joining, index) {
                 let source = *arrival.sources.keys().next().unwrap();
                 compare_copy(world, slot, [source, row.drive_at(*position).unwrap()]);
             }
@@ -36,7 +36,7 @@ pub(crate) fn observe_layout(world: &World, layout: &Layout, index: u64) {
 }
 
 /// Reports a target that differs from its source. Returns `None` if they cannot be compared.
-fn compare_copy(world: &World, slot: Slot, ends: [u16; 2]) -> Option<()> {
+fn compare_copy(world: &World, slot: Slot, ends: [DriveNumber; 2]) -> Option<()> {
     let [source, target] = ends.map(|drive| {
         let drive =
             Some(world.bay(drive).drive()).filter(|drive| drive.status() == Status::Online)?;

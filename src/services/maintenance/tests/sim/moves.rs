@@ -12,7 +12,7 @@ use layout::{DriveEntry, DriveRole, Layout, LayoutChange, Move, Row, Schedule};
 use store::Versioning;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
-use types::Geometry;
+use types::{DriveNumber, Epoch, Geometry};
 
 use crate::drives::DriveBay;
 use crate::move_oracles::describe_moves;
@@ -174,7 +174,7 @@ pub(crate) async fn change_layout(world: &World, change: LayoutChange, rng: &mut
 async fn schedule(world: &World, others_max: usize, rng: &mut Rng) {
     let layout = world.layout();
     let lost = world.lost_drives.lock().clone();
-    let update = |(drive, entry): (u16, &DriveEntry)| {
+    let update = |(drive, entry): (DriveNumber, &DriveEntry)| {
         (
             drive,
             DriveEntry {
@@ -186,7 +186,7 @@ async fn schedule(world: &World, others_max: usize, rng: &mut Rng) {
     let moves = world.contended_slots().map(|slot| {
         let others = others_max.min(1 + rng.below(others_max));
         (
-            slot.number(),
+            slot,
             plan_row(world, &layout.rows[slot.index()], &lost, others, rng),
         )
     });
@@ -203,7 +203,7 @@ async fn schedule(world: &World, others_max: usize, rng: &mut Rng) {
 fn plan_row(
     world: &World,
     row: &Row,
-    lost: &BTreeSet<u16>,
+    lost: &BTreeSet<DriveNumber>,
     others: usize,
     rng: &mut Rng,
 ) -> Vec<Move> {
@@ -215,16 +215,16 @@ fn plan_row(
     let mut moves = Vec::new();
     for position in positions {
         let source = drives[position];
-        let is_eligible = |target: &u16| {
+        let is_eligible = |target: &DriveNumber| {
             let neighbors = drives.iter().filter(|drive| {
                 **drive != source && world.bay(**drive).node == world.bay(*target).node
             });
             !drives.contains(target)
                 && !lost.contains(target)
-                && layout.drives[usize::from(*target)].role == DriveRole::Active
+                && layout.drives[target.index()].role == DriveRole::Active
                 && neighbors.count() < per_node_max
         };
-        let all = (0..).take(world.bays.iter().flatten().count());
+        let all = DriveNumber::all().take(world.bays.iter().flatten().count());
         let targets = Vec::from_iter(all.filter(is_eligible));
         if !targets.is_empty() {
             drives[position] = rng.pick(&targets);
@@ -267,7 +267,7 @@ async fn inject_outages(world: Arc<World>, mut rng: Rng) {
                 &world,
                 LayoutChange::Stored {
                     node,
-                    revision: u64::MAX,
+                    revision: Epoch::MAX,
                 },
                 &mut rng,
             )
@@ -281,7 +281,7 @@ async fn inject_outages(world: Arc<World>, mut rng: Rng) {
         let bay = world.bay(drive);
         let duration = rng.millis(1_000, 10_000);
         let kind = if net.nodes() == 1 { 0 } else { rng.below(5) };
-        tracing::debug!(at = ?net.elapsed(), drive, ?duration, kind, "outage");
+        tracing::debug!(at = ?net.elapsed(), %drive, ?duration, kind, "outage");
         *world.lost_drives.lock() = if kind == 0 {
             [drive].into()
         } else {
@@ -308,8 +308,8 @@ async fn inject_outages(world: Arc<World>, mut rng: Rng) {
     }
 }
 
-fn drives_of(world: &World, node: usize) -> BTreeSet<u16> {
-    let drives = (0..).zip(world.bays.iter().flatten());
+fn drives_of(world: &World, node: usize) -> BTreeSet<DriveNumber> {
+    let drives = DriveNumber::all().zip(world.bays.iter().flatten());
     drives
         .filter(|(_, bay)| bay.node == node)
         .map(|(drive, _)| drive)
@@ -353,7 +353,7 @@ impl World {
     }
 
     /// Takes drives offline for good. Empty ones take their places in [`end_losses`].
-    pub(crate) fn destroy_drives(&self, drives: BTreeSet<u16>) {
+    pub(crate) fn destroy_drives(&self, drives: BTreeSet<DriveNumber>) {
         tracing::debug!(at = ?self.net.elapsed(), ?drives, "destroying drives");
         for bay in drives.iter().map(|drive| self.bay(*drive)) {
             let empty = self.new_drive(bay.set, bay.drive_index);

@@ -305,7 +305,7 @@ pub(crate) fn read_records(
 pub(crate) fn copy_fences(peer: &MemoryDrive, replacement: &MemoryDrive) {
     let key = ObjectKey::parse("-").unwrap();
     let record_key = Arc::new(RecordKey::object(BucketId::from_u64(0), &key));
-    for slot in (0..Slot::COUNT).map(Slot::new) {
+    for slot in Slot::all() {
         let raise = |drive: &MemoryDrive, epoch| {
             let request = RecordsRequest {
                 raise_fence: Some(Fence { slot, epoch }),

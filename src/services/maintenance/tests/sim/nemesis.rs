@@ -7,6 +7,7 @@ use std::time::Duration;
 use cluster_state::{Command, LeaseGrant};
 use drive::{Fault, MemoryDrive, RecordKey};
 use tokio::time::{sleep, timeout};
+use types::NamespaceId;
 
 use crate::clients::key;
 use crate::drives::DriveBay;
@@ -270,9 +271,9 @@ pub(crate) async fn move_leases(world: Arc<World>, mut rng: Rng) {
         let chosen = rng.below(plan.keys);
         let keys = (0..plan.keys).filter(|key| *key == chosen || plan.lease_churn);
         let grants = vec![LeaseGrant {
-            node: node.as_u64(),
+            node,
             incarnation: start.as_u64(),
-            slots: keys.map(|key| world.slot(key).number()).collect(),
+            slots: keys.map(|key| world.slot(key)).collect(),
         }];
         propose(
             &world,
@@ -309,7 +310,13 @@ fn corrupt_victim(world: &World, rng: &mut Rng) {
     }
 }
 
-fn corrupt_key(world: &World, drive: &MemoryDrive, namespace: u16, number: usize, rng: &mut Rng) {
+fn corrupt_key(
+    world: &World,
+    drive: &MemoryDrive,
+    namespace: NamespaceId,
+    number: usize,
+    rng: &mut Rng,
+) {
     let record_key = RecordKey::object(world.bucket(), &key(number)).in_namespace(namespace);
     let records = world.records(drive, namespace, number).unwrap_or_default();
     // Index corruption is a separate case: a drive that detects it is rebuilt.

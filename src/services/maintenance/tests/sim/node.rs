@@ -18,7 +18,7 @@ use store::{Store, StoreConfig, StoreServices};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep};
-use types::{Epoch, NodeId, StartId};
+use types::{Epoch, StartId};
 
 use crate::drives::{DriveBay, DriveClient};
 use crate::level::AtNewestLevel;
@@ -57,7 +57,7 @@ pub(crate) fn leaseholder_id(world: &World, process: Process) -> LeaseholderId {
         Some(Mutant::RestartInEpoch) => 1,
         _ => process.start,
     };
-    (NodeId::new(node_id(process.node)), StartId::new(start))
+    (node_id(process.node), StartId::new(start))
 }
 
 impl Node {
@@ -105,7 +105,7 @@ impl Node {
             transport: Arc::new(forwarder),
             // On wide sets, every other node writes objects above `INLINE_MAX` inline.
             inline_memory: (local.node as u64 % 2) << 20,
-            local_node: Some(NodeId::new(node_id(local.node))),
+            local_node: Some(node_id(local.node)),
             version_mac: Some(VersionMac::new(cluster_state.keyring_root())),
             bucket_state: Arc::new(AtNewestLevel::new(&cluster_state)),
             clock: Arc::new(SimClock::new(world, local)),
@@ -381,7 +381,7 @@ impl Services {
         let fence = state.layout.rebuild_fence(number, &state.admissions());
         let rebuilt = store::VerifiedDrive {
             drive: number,
-            membership_epoch: Epoch::from_u64(fence),
+            membership_epoch: fence,
         };
         let assignment = assignment_of(&drive);
         if up_to_date.contains(&rebuilt)

@@ -352,7 +352,7 @@ pub(crate) async fn wait_for_leases(world: &World, nodes: usize) -> Result<(), S
     let is_balanced = || {
         let mut held = 0;
         for node in world.serving() {
-            let slots = (0..Slot::COUNT).map(Slot::new);
+            let slots = Slot::all();
             let share = slots.filter(|slot| node.store.holds_lease(*slot)).count();
             if !(total / nodes..=total.div_ceil(nodes)).contains(&share) {
                 return false;

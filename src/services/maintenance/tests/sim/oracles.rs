@@ -11,7 +11,7 @@ use layout::PositionState;
 use store::HealDepth;
 use tokio::runtime::Handle;
 use tokio::time::sleep;
-use types::{RecordHeader, RecordKind};
+use types::{Epoch, NamespaceId, RecordHeader, RecordKind};
 
 use crate::clients::{Client, History, key, now};
 use crate::drives::{DRIVE_TIMEOUT, DriveBay, describe_header, describe_key};
@@ -39,7 +39,7 @@ pub(crate) async fn compare_views(world: Arc<World>, cluster_state: Arc<ClusterS
             tracing::debug!(at = ?world.net.elapsed(), width = width::describe(&view.layout), "entry {index:x}");
         }
         let mut states = world.states.lock();
-        if view.layout.plan_revision > 0 && states.range(index..).next().is_none() {
+        if view.layout.plan_revision > Epoch::ZERO && states.range(index..).next().is_none() {
             move_oracles::observe_layout(&world, &view.layout, index);
         }
         let first = states.entry(index).or_insert_with(|| Arc::clone(&view));
@@ -94,7 +94,7 @@ pub(crate) async fn monitor_copies(world: Arc<World>, number: usize) {
 }
 
 /// Returns whether a position must have the copies that it had, whichever drive holds it now.
-fn is_monitored(world: &World, namespace: u16, number: usize, position: usize) -> bool {
+fn is_monitored(world: &World, namespace: NamespaceId, number: usize, position: usize) -> bool {
     if world.plan.has_fixed_layout() {
         return true;
     }
@@ -120,7 +120,7 @@ pub(crate) fn is_victim(world: &World, bay: &DriveBay, position: usize) -> bool 
 
 /// Returns the namespace, position and header of each intact copy of a key, except on the drive
 /// chosen for corruption or replacement. Returns `None` unless all drives respond.
-fn copies(world: &World, number: usize) -> Option<Vec<(u16, usize, RecordHeader)>> {
+fn copies(world: &World, number: usize) -> Option<Vec<(NamespaceId, usize, RecordHeader)>> {
     let mut copies = Vec::new();
     let rows = world.rows(number);
     let positions = rows.iter().flat_map(|(namespace, row)| {

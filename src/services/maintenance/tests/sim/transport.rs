@@ -9,7 +9,7 @@ use proto::forward::{ForwardRequest, ForwardResponse};
 use store::{ForwardError, ForwardFuture, ForwardTransport};
 use tokio::sync::watch;
 use tokio::time::timeout;
-use types::Slot;
+use types::{NodeId, Slot};
 
 use crate::mutants::Mutant;
 use crate::net::{CallError, Process, Traffic};
@@ -19,8 +19,8 @@ use crate::world::World;
 const FORWARD_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// Returns the one-based node ID for a node index.
-pub(crate) fn node_id(node: usize) -> u64 {
-    u64::try_from(node).unwrap() + 1
+pub(crate) fn node_id(node: usize) -> NodeId {
+    NodeId::new(u64::try_from(node).unwrap() + 1)
 }
 
 /// Sends Raft messages to other nodes.
@@ -29,13 +29,13 @@ pub(crate) struct SimRaftTransport(pub(crate) Arc<World>, pub(crate) Process);
 impl RaftTransport for SimRaftTransport {
     fn call(
         &self,
-        to: u64,
+        to: NodeId,
         request: proto::raft::Request,
         time_limit: Duration,
     ) -> TransportFuture {
         let world = Arc::clone(&self.0);
         let local = self.1;
-        let node = usize::try_from(to - 1).unwrap();
+        let node = usize::try_from(to.as_u64() - 1).unwrap();
         let handler = move || async move {
             world
                 .cluster_state(node)?

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use layout::{DriveEntry, DriveRole, Layout, LayoutChange, Progress, Row, WidthChange};
 use tokio::time::sleep;
-use types::Slot;
+use types::{DriveNumber, NamespaceId, Slot};
 
 use crate::drives::describe_key;
 use crate::moves::{Hazard, change_layout};
@@ -86,7 +86,7 @@ fn plan_rows(world: &World, layout: &Layout, rng: &mut Rng) -> Option<WidthChang
     );
     let keeps_voters = nodes.len() >= world.plan.nodes.min(3) || !world.plan.faults.raft_wipe;
     let drains = destroyed == 0 && rng.one_in(2) && keeps_voters;
-    let edit = |(drive, entry): (u16, &DriveEntry)| {
+    let edit = |(drive, entry): (DriveNumber, &DriveEntry)| {
         let is_unused = !distinct.iter().any(|row| row.contains(&drive));
         let role = if drains && is_unused {
             DriveRole::Draining
@@ -130,7 +130,7 @@ pub(crate) async fn destroy_hardware(world: Arc<World>, mut rng: Rng) {
 }
 
 /// Returns a slot's row and its previous one, with their namespaces.
-pub(crate) fn rows_of(layout: &Layout, slot: Slot) -> impl Iterator<Item = (u16, &Row)> {
+pub(crate) fn rows_of(layout: &Layout, slot: Slot) -> impl Iterator<Item = (NamespaceId, &Row)> {
     let previous = layout
         .previous
         .iter()

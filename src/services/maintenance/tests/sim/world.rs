@@ -17,7 +17,7 @@ use proto::raft::{Response, StatusRequest};
 use store::Versioning;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
-use types::{BucketId, DeploymentId, DriveId, Geometry, Slot};
+use types::{BucketId, DeploymentId, DriveId, DriveNumber, Geometry, NamespaceId, NodeId, Slot};
 
 use crate::catch_up::{self, Absence};
 use crate::clients::{History, key, run_client};
@@ -229,7 +229,7 @@ pub(crate) struct World {
     pub(crate) drive_replaced: AtomicBool,
     pub(crate) raft_state_wiped: AtomicBool,
     /// The drives that the next schedule of moves declares lost.
-    pub(crate) lost_drives: Mutex<BTreeSet<u16>>,
+    pub(crate) lost_drives: Mutex<BTreeSet<DriveNumber>>,
     /// A node that cannot be started.
     pub(crate) destroyed_node: Mutex<Option<usize>>,
 }
@@ -321,7 +321,7 @@ impl World {
             self.bays.iter().flatten().map(|bay| node_id(bay.node)),
         );
         for entry in layout.drives.iter_mut().filter(|_| racks > 1) {
-            entry.labels.rack = (entry.node % racks).to_string();
+            entry.labels.rack = (entry.node.as_u64() % racks).to_string();
         }
         layout
     }
@@ -338,15 +338,19 @@ impl World {
     }
 
     /// Returns the bay of a drive.
-    pub(crate) fn bay(&self, drive: u16) -> &Arc<DriveBay> {
-        self.bays.iter().flatten().nth(drive.into()).unwrap()
+    pub(crate) fn bay(&self, drive: DriveNumber) -> &Arc<DriveBay> {
+        self.bays.iter().flatten().nth(drive.index()).unwrap()
     }
 
     /// Returns the rows that may store a key, with their namespaces. While the layout is fixed, it
     /// returns all rows.
-    pub(crate) fn rows(&self, number: usize) -> Vec<(u16, Vec<Arc<DriveBay>>)> {
+    pub(crate) fn rows(&self, number: usize) -> Vec<(NamespaceId, Vec<Arc<DriveBay>>)> {
         if self.plan.has_fixed_layout() {
-            return self.bays.iter().map(|set| (0, set.clone())).collect();
+            return self
+                .bays
+                .iter()
+                .map(|set| (NamespaceId::ZERO, set.clone()))
+                .collect();
         }
         let bays = |row: &Row| {
             row.drives
@@ -396,7 +400,8 @@ impl World {
         let identity = Identity {
             deployment: deployment(),
             drive: DriveId::from_bytes([number; 16]),
-            number: u16::try_from(set * self.plan.geometry.drives() + drive_index).unwrap(),
+            number: DriveNumber::from_index(set * self.plan.geometry.drives() + drive_index)
+                .unwrap(),
         };
         let drive = MemoryDrive::new(identity, self.plan.seed ^ u64::from(number));
         if self.plan.mutant == Some(Mutant::NoSync) {
@@ -461,7 +466,7 @@ impl World {
                 .iter()
                 .any(|services| services.store.holds_lease(slot))
         };
-        serving.len() == self.plan.nodes && (0..Slot::COUNT).map(Slot::new).all(is_held)
+        serving.len() == self.plan.nodes && Slot::all().all(is_held)
     }
 
     /// Returns whether fault injection has not started or has ended.
@@ -473,7 +478,7 @@ impl World {
     pub(crate) fn records(
         &self,
         drive: &MemoryDrive,
-        namespace: u16,
+        namespace: NamespaceId,
         number: usize,
     ) -> Option<Vec<DriveRecord>> {
         let request = RecordsRequest {
@@ -493,7 +498,7 @@ impl World {
 /// Returns whether a node reports itself as a Raft voter.
 pub(crate) fn is_raft_voter(cluster_state: &ClusterState) -> bool {
     let response = cluster_state
-        .handle_request(0, StatusRequest::default().into())
+        .handle_request(NodeId::new(0), StatusRequest::default().into())
         .now_or_never();
     matches!(response.unwrap().unwrap(), Response::GetStatus(status) if status.can_vote)
 }

@@ -39,7 +39,7 @@ pub(super) fn add<K: Ord>(sums: &mut BTreeMap<K, UsageCounters>, id: K, delta: U
 
 /// Returns the bucket ID of a key with the namespace in its top byte.
 fn stored_bucket_id(key: &RecordKey) -> u64 {
-    u64::from(key.namespace()) * IDS_PER_NAMESPACE + key.bucket().as_u64()
+    u64::from(key.namespace().as_u16()) * IDS_PER_NAMESPACE + key.bucket().as_u64()
 }
 
 /// Adds the usage of a key to its bucket.

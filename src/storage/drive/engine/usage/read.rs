@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::time::Duration;
 
-use types::{BucketId, Slot, SlotMask};
+use types::{BucketId, NamespaceId, Slot, SlotMask};
 
 use super::count::{ChangeCounter, Deltas, add};
 use super::{ALL_BUCKETS, Accuracy, IDS_PER_NAMESPACE, can_flush, runs_of, visit_counters};
@@ -67,8 +67,9 @@ impl MaskCache {
 }
 
 /// Returns the IDs under which the counters of `buckets` in `namespace` are stored.
-fn stored_bucket_ids(namespace: u16, buckets: Range<u64>) -> Range<u64> {
-    let stored = |id: u64| u64::from(namespace) * IDS_PER_NAMESPACE + id.min(IDS_PER_NAMESPACE);
+fn stored_bucket_ids(namespace: NamespaceId, buckets: Range<u64>) -> Range<u64> {
+    let stored =
+        |id: u64| u64::from(namespace.as_u16()) * IDS_PER_NAMESPACE + id.min(IDS_PER_NAMESPACE);
     stored(buckets.start)..stored(buckets.end)
 }
 
@@ -125,7 +126,7 @@ fn take_snapshot(shared: &EngineState, buckets: Range<u64>) -> Option<(Tree, Del
 /// unknown.
 pub(in crate::engine) fn read_buckets(
     shared: &EngineState,
-    namespace: u16,
+    namespace: NamespaceId,
     buckets: Range<u64>,
     masks: &[SlotMask],
 ) -> Result<Option<Vec<DriveUsage>>, Error> {
@@ -157,7 +158,7 @@ pub(in crate::engine) fn read_buckets(
 fn sum_flushed(
     shared: &EngineState,
     flushed: &Tree,
-    namespace: u16,
+    namespace: NamespaceId,
     buckets: Range<u64>,
     masks: &[SlotMask],
 ) -> Result<Vec<BTreeMap<BucketId, UsageCounters>>, Error> {
@@ -212,7 +213,7 @@ fn sum_flushed(
 /// Returns the bytes that the drive stores for each slot, or `None` while they are unknown.
 pub(in crate::engine) fn read_stored_bytes(
     shared: &EngineState,
-    namespace: u16,
+    namespace: NamespaceId,
 ) -> Result<Option<Vec<u64>>, Error> {
     let buckets = stored_bucket_ids(namespace, 0..u64::MAX);
     let Some((flushed, mut sums, _)) = take_snapshot(shared, buckets) else {

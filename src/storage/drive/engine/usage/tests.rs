@@ -7,7 +7,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use proptest::prelude::*;
-use types::{BucketId, ObjectKey, RecordHeader, RecordKind, Slot, SlotMask, VersionId};
+use types::{
+    BucketId, NamespaceId, ObjectKey, RecordHeader, RecordKind, Slot, SlotMask, VersionId,
+};
 
 use super::{
     Accuracy, Correction, MAX_CORRECTED_ENTRIES_IF_FULL, is_full_count_due, prepare_flush,
@@ -89,7 +91,8 @@ impl Fixture {
         let mut next = commit("unused", self.history.len() as u64 + 1, 0);
         let mut record = Record::clone(&next.record);
         edit(&mut record.header);
-        next.fence.slot = slot_of(&key.in_namespace(0)).in_namespace(key.namespace());
+        next.fence.slot =
+            slot_of(&key.in_namespace(NamespaceId::ZERO)).in_namespace(key.namespace());
         next.record_key = Arc::new(key);
         next.record = Arc::new(record);
         self.history.push(next.clone());
@@ -119,12 +122,14 @@ impl Fixture {
     fn usage_in(&self, masks: Vec<SlotMask>) -> Option<Vec<DriveUsage>> {
         let usage = self
             .runtime
-            .block_on(self.drive.usage(0, 0..u64::MAX, masks));
+            .block_on(self.drive.usage(NamespaceId::ZERO, 0..u64::MAX, masks));
         usage.unwrap()
     }
 
     fn stored_bytes(&self) -> Vec<u64> {
-        let bytes = self.runtime.block_on(self.drive.stored_bytes_by_slot(0));
+        let bytes = self
+            .runtime
+            .block_on(self.drive.stored_bytes_by_slot(NamespaceId::ZERO));
         bytes.unwrap().unwrap()
     }
 
@@ -507,9 +512,11 @@ fn read_returns_only_requested_buckets() {
         if is_flushed {
             fixture.drive.flush();
         }
-        let usage = fixture
-            .runtime
-            .block_on(fixture.drive.usage(0, 2..4, vec![SlotMask::all()]));
+        let usage = fixture.runtime.block_on(fixture.drive.usage(
+            NamespaceId::ZERO,
+            2..4,
+            vec![SlotMask::all()],
+        ));
         let buckets = usage.unwrap().unwrap().remove(0).buckets.into_keys();
         assert_eq!(buckets.map(BucketId::as_u64).collect::<Vec<_>>(), [2, 3]);
     }
@@ -666,6 +673,7 @@ fn namespaces_are_counted_separately() {
     let sizes = [(0, 1 << 20), (1, 2 << 20), (63, 3 << 20)];
     let check = |Fixture { drive, runtime, .. }: &Fixture| {
         for (namespace, size) in sizes {
+            let namespace = NamespaceId::new(namespace);
             for (masks, keys) in [(vec![SlotMask::all()], 3), (split_masks(), 1)] {
                 let usage = runtime.block_on(drive.usage(namespace, 0..u64::MAX, masks));
                 let buckets = usage.unwrap().unwrap().remove(0).buckets;
@@ -679,6 +687,7 @@ fn namespaces_are_counted_separately() {
     };
     let mut fixture = Fixture::new();
     for (namespace, size) in sizes {
+        let namespace = NamespaceId::new(namespace);
         for key in (0..3).map(|name| object(1, name).in_namespace(namespace)) {
             fixture.commit(key, |header| header.size = size);
         }
@@ -687,7 +696,7 @@ fn namespaces_are_counted_separately() {
     fixture = fixture.restart();
     check(&fixture);
     fixture.falsify((1 << 56 | 1, None));
-    fixture.commit(object(1, 0).in_namespace(2), |_| {});
+    fixture.commit(object(1, 0).in_namespace(NamespaceId::new(2)), |_| {});
     fixture.drive.flush();
     fixture.drive.request_verification();
     fixture.finish_full_count();

@@ -4,7 +4,7 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use proto::forward::{ForwardRequest, ForwardResponse};
 use proto::{Convert, Message};
-use types::{Epoch, Geometry, ObjectKey, RecordKind, Slot};
+use types::{Epoch, Geometry, NamespaceId, ObjectKey, RecordKind, Slot};
 
 use super::*;
 use crate::error::Cause;
@@ -360,6 +360,7 @@ proptest! {
     #[test]
     fn messages_round_trip(op in arb_op(), namespace in 0..9u16, response in arb_result()) {
         let (may_relocate, record_key) = (namespace > 4, record_key("a/b"));
+        let namespace = NamespaceId::new(namespace);
         let request = ForwardedRequest::KeyOp { namespace, may_relocate, record_key, op };
         prop_assert_eq!(parse_request(request_bytes(&request)), Some(request));
         prop_assert_eq!(parse_response(response_bytes(&response)), Some(response));
@@ -374,7 +375,8 @@ proptest! {
         garbage in vec(any::<u8>(), 0..200),
     ) {
         let record_key = record_key("k");
-        let request = ForwardedRequest::KeyOp { namespace: 1, may_relocate: true, record_key, op };
+        let namespace = NamespaceId::new(1);
+        let request = ForwardedRequest::KeyOp { namespace, may_relocate: true, record_key, op };
         let request = request_bytes(&request);
         let response = response_bytes(&response);
         prop_assert!(parse_request(request.slice(..at.index(request.len()))).is_none());

@@ -10,7 +10,7 @@ use drive::{
     RecordKey, RecordsRequest, Scan, ScanPage, ShardCopy, ShardReader, ShardStager, StageRequest,
     StagedShard, Status, Unqualify, WatermarkUpdate,
 };
-use types::{DataId, DeploymentId, DriveId, SequenceNumber};
+use types::{DataId, DeploymentId, DriveId, DriveNumber, NamespaceId, SequenceNumber};
 
 use crate::set::gate::Gate;
 use crate::set::member::{FailingReader, Member, NOT_ATTACHED};
@@ -76,7 +76,7 @@ impl Member {
     }
 }
 
-fn unqualify<T: Unqualify>(response: T, namespace: Option<u16>) -> T {
+fn unqualify<T: Unqualify>(response: T, namespace: Option<NamespaceId>) -> T {
     match namespace {
         Some(namespace) => response.unqualify(namespace),
         None => response,
@@ -240,7 +240,7 @@ impl Drive for Member {
         self.call(Ok(()), |drive| drive.meta_scan(prefix))
     }
 
-    fn log_positions(&self) -> (u64, Vec<(u16, u64)>) {
+    fn log_positions(&self) -> (u64, Vec<(DriveNumber, u64)>) {
         self.shared
             .drive
             .get()

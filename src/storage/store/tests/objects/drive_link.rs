@@ -13,7 +13,7 @@ use drive::{
     StageRequest, Status, VersionSelector, WatermarkUpdate,
 };
 use parking_lot::Mutex;
-use types::{DataId, Epoch, RecordKind, SequenceNumber};
+use types::{DataId, DriveNumber, Epoch, RecordKind, SequenceNumber};
 
 use crate::schedule::{Schedule, Sender};
 
@@ -246,7 +246,7 @@ impl Drive for DriveLink {
             let hold = schedule.delivery(
                 *sender,
                 &commit.record_key,
-                bay.identity.number.try_into().unwrap(),
+                bay.identity.number.as_u16().try_into().unwrap(),
             );
             (Arc::clone(schedule), hold)
         });
@@ -384,7 +384,7 @@ impl Drive for DriveLink {
         }
     }
 
-    fn log_positions(&self) -> (u64, Vec<(u16, u64)>) {
+    fn log_positions(&self) -> (u64, Vec<(DriveNumber, u64)>) {
         let drive = self.bay.local();
         drive.map_or_else(Default::default, |drive| drive.log_positions())
     }

@@ -17,7 +17,7 @@ use parking_lot::Mutex;
 use store::VerifiedDrive;
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
-use types::Epoch;
+use types::{DriveNumber, Epoch};
 
 use crate::drive_link::{Mutant, next_random};
 use crate::fixture::{record_key, slot_of};
@@ -167,7 +167,9 @@ impl Scenario {
         self.schedule.advance_to(Phase::Attached);
         sleep(random_delay(rng, 5)).await;
         if self.mutant != Some(Mutant::NoMembershipIndex) {
-            leaseholder.store.admit_drive(0, Epoch::new(0, index));
+            leaseholder
+                .store
+                .admit_drive(DriveNumber::new(0), Epoch::new(0, index));
         }
         sleep(random_delay(rng, 20)).await;
         if !next_random(rng).is_multiple_of(4) {
@@ -206,7 +208,7 @@ impl Scenario {
     /// Runs one round of the rebuild. Returns whether that finished it.
     async fn rebuild(&self, leaseholder: &Process) -> bool {
         let drive = VerifiedDrive {
-            drive: u16::from(self.schedule.replaced_drive),
+            drive: DriveNumber::new(self.schedule.replaced_drive.into()),
             membership_epoch: Epoch::new(0, self.cluster_state.lock().membership),
         };
         let verified = leaseholder

@@ -17,8 +17,8 @@ use store::{
     StoredVersion, Versioning, WriteError,
 };
 use types::{
-    BucketId, ByteRange, DataId, DeploymentId, DriveId, Epoch, Geometry, NodeId, ObjectKey,
-    RecordHeader, SequenceNumber, Slot, StorageClass, Timestamp, VersionId,
+    BucketId, ByteRange, DataId, DeploymentId, DriveId, DriveNumber, Epoch, Geometry, NamespaceId,
+    NodeId, ObjectKey, RecordHeader, SequenceNumber, Slot, StorageClass, Timestamp, VersionId,
 };
 
 pub(crate) fn deployment() -> DeploymentId {
@@ -30,7 +30,7 @@ pub(crate) fn drive_identity(number: u8, id: u8) -> Identity {
     Identity {
         deployment: deployment(),
         drive: DriveId::from_bytes([id; 16]),
-        number: number.into(),
+        number: DriveNumber::new(number.into()),
     }
 }
 
@@ -143,7 +143,7 @@ impl Config {
             [geometry.drives(), geometry.parity()].map(|count| count.try_into().unwrap());
         Self {
             deployment: deployment(),
-            layout: Layout::new(width, parity, vec![0; drives.len()]),
+            layout: Layout::new(width, parity, vec![NodeId::new(0); drives.len()]),
             drives,
             membership: Epoch::default(),
         }
@@ -207,7 +207,7 @@ impl Fixture {
         let drives = self.drives.iter().map(|drive| Arc::new(drive.clone()) as _);
         let mut config = Config::new(self.geometry, drives.collect());
         for (entry, node) in config.layout.drives.iter_mut().zip(&self.nodes) {
-            entry.node = node.as_u64();
+            entry.node = *node;
         }
         config
     }
@@ -369,13 +369,13 @@ pub(crate) fn slot_of(name: &str) -> Slot {
 
 /// Returns the record headers of a key on one drive.
 pub(crate) async fn headers(drive: &MemoryDrive, name: &str) -> Vec<RecordHeader> {
-    headers_in(drive, 0, name).await
+    headers_in(drive, NamespaceId::ZERO, name).await
 }
 
 /// Like [`headers`], for any namespace.
 pub(crate) async fn headers_in(
     drive: &MemoryDrive,
-    namespace: u16,
+    namespace: NamespaceId,
     name: &str,
 ) -> Vec<RecordHeader> {
     let request = RecordsRequest {

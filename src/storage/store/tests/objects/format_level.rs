@@ -9,7 +9,7 @@ use store::{
     Body, BucketStateSource, Cause, Error, HealDepth, ObjectMetadata, StoreServices, Versioning,
     WriteError,
 };
-use types::{BucketId, Epoch, ObjectLockConfig};
+use types::{BucketId, Epoch, NamespaceId, ObjectLockConfig};
 
 use crate::fixture::{
     Fixture, bucket, content, delete, delete_version, get, grant, headers, headers_in, key,
@@ -103,6 +103,9 @@ async fn too_new_version_is_listed_but_not_served_changed_or_reported_lost() {
         assert_eq!(run_pass(store.relocator()).await.moved, 0);
         assert_eq!(list_keys(&store).await, ["k"]);
         assert_eq!(headers(&fixture.drives[0], "k").await, before);
-        assert_eq!(headers_in(&widths.new.drives[0], 1, "k").await, []);
+        assert_eq!(
+            headers_in(&widths.new.drives[0], NamespaceId::new(1), "k").await,
+            []
+        );
     }
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use drive::{Fault, MemoryDrive};
 use store::{Error, HealDepth, ScanStats, Store, StoreServices, Versioning};
-use types::Epoch;
+use types::{DriveNumber, Epoch};
 
 use crate::fixture::{
     Fixture, content, delete, delete_version, find, flip_bit, get, grant, headers, list_keys, put,
@@ -136,10 +136,7 @@ async fn wiped_drive_is_rebuilt() {
 /// Runs one round of a rebuild, and returns the drives that it completed.
 pub(crate) async fn verified_drives(store: &Store) -> Vec<usize> {
     let verified = store.healer().rebuild_all().await;
-    verified
-        .iter()
-        .map(|drive| usize::from(drive.drive))
-        .collect()
+    verified.iter().map(|drive| drive.drive.index()).collect()
 }
 
 #[tokio::test(start_paused = true)]
@@ -202,7 +199,7 @@ async fn acknowledgement_from_before_admission_does_not_count() {
         fixture.drives[0].wipe();
         fixture.drives[0].inject_fault(Fault::Rebuilding);
         if admitted {
-            store.admit_drive(0, Epoch::new(0, 2));
+            store.admit_drive(DriveNumber::new(0), Epoch::new(0, 2));
         }
         assert!(verified_drives(&store).await.contains(&0), "rebuilt");
         fixture.drives[0].clear_fault(Fault::Rebuilding);

@@ -8,6 +8,7 @@ use layout::LayoutChange;
 use quorum::ProtocolRule;
 use store::{DamageKind, HealDepth, StoreServices};
 use tokio::time::timeout;
+use types::DriveNumber;
 
 use crate::fixture::{content, get, headers, put, quiesce};
 use crate::format_level::ClusterAt;
@@ -139,7 +140,7 @@ async fn write_that_two_destroyed_drives_may_have_had_is_reported_as_lost() {
         assert!(!rebuilt.iter().any(is_target), "it would deny the write");
 
         cluster.change(LayoutChange::Remove {
-            drives: [0].into(),
+            drives: [DriveNumber::new(0)].into(),
             are_destroyed: true,
         });
         cluster.store.healer().rebuild_all().await;

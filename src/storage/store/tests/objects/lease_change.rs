@@ -14,7 +14,7 @@ use drive::{
 };
 use parking_lot::Mutex;
 use store::{DeleteParams, Error, EtagPattern, Preconditions, Store, StoreServices, Versioning};
-use types::DataId;
+use types::{DataId, DriveNumber, NamespaceId};
 
 use crate::fixture::{
     Config, Fixture, bucket, content, get, grant, key, put, put_if_absent, put_params, quiesce,
@@ -119,7 +119,10 @@ impl Drive for HookedDrive {
         })
     }
     fn read_records(&self, request: RecordsRequest) -> DriveFuture<DriveRecords> {
-        let Some(delay) = self.read_delay.filter(|_| request.slot.namespace() == 0) else {
+        let Some(delay) = self
+            .read_delay
+            .filter(|_| request.slot.namespace() == NamespaceId::ZERO)
+        else {
             return self.intercept(After::Read, self.drive.read_records(request));
         };
         let drive = Arc::clone(&self.drive);
@@ -177,7 +180,7 @@ impl Drive for HookedDrive {
     fn meta_scan(&self, prefix: Bytes) -> DriveFuture<Vec<(Bytes, Bytes)>> {
         self.drive.meta_scan(prefix)
     }
-    fn log_positions(&self) -> (u64, Vec<(u16, u64)>) {
+    fn log_positions(&self) -> (u64, Vec<(DriveNumber, u64)>) {
         self.drive.log_positions()
     }
 }

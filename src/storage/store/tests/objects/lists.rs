@@ -10,6 +10,7 @@ use proptest::{collection, option, prop_oneof, sample};
 use quorum::ProtocolRule;
 use store::{ListItem, ListRequest, Store, StoreServices};
 use tokio::time::sleep;
+use types::DriveNumber;
 
 use crate::fixture::{Fixture, delete, grant, in_paused_time, list_request, put, quiesce};
 
@@ -283,7 +284,7 @@ async fn unequal_sets_supply_their_share_of_a_page() {
     let mut config = fixture.config();
     for (slot, row) in (0..).zip(&mut config.layout.rows) {
         let set = if slot % 3 == 0 { 7 } else { slot % 7 };
-        row.drives = (set * 4..).take(4).collect();
+        row.drives = (set * 4..).map(DriveNumber::new).take(4).collect();
     }
     let (store, drives) = (config.start(StoreServices::fixture()), fixture.drives);
     grant(&store, 1);

@@ -10,7 +10,7 @@ use store::{
     TransferKind,
 };
 use tokio::time::{sleep, timeout};
-use types::{Epoch, Geometry, SlotMask};
+use types::{DriveNumber, Epoch, Geometry, NamespaceId, NodeId, SlotMask};
 
 use crate::fixture::{
     ChunkedBody, Fixture, bucket, content, delete, find, flip_bit, get, grant, headers, key,
@@ -39,10 +39,10 @@ impl Cluster {
         let width = data + parity;
         let mut fixture = Fixture::new(width + 1, 0);
         fixture.geometry = Geometry::new(data, parity).unwrap();
-        let mut layout = Layout::new(width, parity, vec![1; width.into()]);
+        let mut layout = Layout::new(width, parity, vec![NodeId::new(1); width.into()]);
         layout.drives.push(layout.drives[0].clone());
         let admission = Admission {
-            epoch: 0,
+            epoch: Epoch::ZERO,
             in_quorum: true,
         };
         let cluster = Self {
@@ -54,8 +54,8 @@ impl Cluster {
             slots: SlotMask::default(),
             next: Move {
                 position: 0,
-                source: 0,
-                target: width.into(),
+                source: DriveNumber::new(0),
+                target: DriveNumber::new(width.into()),
             },
         };
         cluster.apply_to(&cluster.store);
@@ -89,7 +89,8 @@ impl Cluster {
     /// Lets the replaced source return and add its shards.
     pub(crate) async fn merge_source(&mut self) {
         let mut transfer = self.transfer(TransferKind::Merge);
-        self.round(Step::StartMerge(0), &mut transfer).await;
+        self.round(Step::StartMerge(DriveNumber::new(0)), &mut transfer)
+            .await;
         self.step(Step::FinishMerge);
     }
 
@@ -118,7 +119,7 @@ impl Cluster {
         replace(&self.fixture.drives[number..=number]);
         self.index += 1;
         self.admissions[number] = Admission {
-            epoch: self.index,
+            epoch: Epoch::new(0, self.index),
             in_quorum: false,
         };
         self.apply_to(&self.store);
@@ -174,7 +175,7 @@ impl Cluster {
         let moves = self
             .slots
             .iter()
-            .map(|slot| (slot.number(), vec![self.next]))
+            .map(|slot| (slot, vec![self.next]))
             .collect();
         self.change(LayoutChange::Schedule(Schedule {
             based_on: self.layout.plan_revision,
@@ -198,7 +199,7 @@ impl Cluster {
 
     fn step(&mut self, step: Step) -> Epoch {
         let rows = self.slots.iter().map(|slot| RowRef {
-            slot: slot.number(),
+            slot,
             position: self.next.position,
             fence: self.layout.rows[slot.index()].effective_fence(&self.admissions),
         });
@@ -207,7 +208,7 @@ impl Cluster {
 
     fn report_stored(&mut self) -> Epoch {
         self.change(LayoutChange::Stored {
-            node: 1,
+            node: NodeId::new(1),
             revision: self.layout.revision,
         })
     }
@@ -237,7 +238,12 @@ impl Cluster {
     async fn purge(&self) {
         let mut purge = self
             .mover()
-            .purge(0, 0, self.slots, Epoch::new(0, self.index))
+            .purge(
+                DriveNumber::new(0),
+                NamespaceId::ZERO,
+                self.slots,
+                Epoch::new(0, self.index),
+            )
             .unwrap();
         while purge.step().await.unwrap() {}
     }
@@ -388,7 +394,7 @@ async fn node_with_an_outdated_row_gets_an_error_instead_of_no_such_key() {
     put(&cluster.store, "a", b"data").await;
     let mut config = cluster.fixture.config();
     config.drives = (0..2)
-        .map(|drive| cluster.store.export_drive(drive))
+        .map(|drive| cluster.store.export_drive(DriveNumber::new(drive)))
         .collect();
     let other = config.start(StoreServices::fixture());
     cluster.apply_to(&other);
@@ -524,12 +530,15 @@ async fn drive_that_changes_its_position_during_an_upload_gets_the_right_shard()
         let transfer = cluster.copy(&["a"]).await;
         cluster.switch(transfer).await;
         cluster.purge().await;
-        let slots = vec![(slot_of("a").number(), cluster.index)];
-        cluster.change(LayoutChange::Cleaned { drive: 0, slots });
+        let slots = vec![(slot_of("a"), Epoch::new(0, cluster.index))];
+        cluster.change(LayoutChange::Cleaned {
+            drive: DriveNumber::new(0),
+            slots,
+        });
         cluster.next = Move {
             position: 1,
-            source: 1,
-            target: 0,
+            source: DriveNumber::new(1),
+            target: DriveNumber::new(0),
         };
         let transfer = cluster.copy(&["a"]).await;
         cluster.switch(transfer).await;
@@ -537,7 +546,7 @@ async fn drive_that_changes_its_position_during_an_upload_gets_the_right_shard()
     let (written, ()) = tokio::join!(store.put(bucket(), &key, &params, &mut body), move_twice);
     written.unwrap();
     let row = &cluster.layout.rows[slot_of("a").index()];
-    assert_eq!(row.drives, [4, 0, 2, 3]);
+    assert_eq!(row.drives, [4, 0, 2, 3].map(DriveNumber::new));
     quiesce().await;
     for drive in &cluster.fixture.drives[2..4] {
         drive
@@ -573,10 +582,7 @@ async fn returning_source_supplies_a_shard_that_the_rebuild_lacked() {
     };
     // A repeated rebuild, as after a restart, must find the loss again.
     for _ in 0..2 {
-        assert_eq!(
-            unreadable_slots(&cluster).await,
-            [slot_of("needs source").number()]
-        );
+        assert_eq!(unreadable_slots(&cluster).await, [slot_of("needs source")]);
     }
     cluster.merge_source().await;
     assert!(cluster.mover().rebuilt_positions().is_empty());
@@ -617,7 +623,7 @@ async fn version_is_not_lost_while_a_source_may_return() {
             (unavailable, DamageKind::Undecidable)
         );
         cluster.change(LayoutChange::Remove {
-            drives: [0].into(),
+            drives: [DriveNumber::new(0)].into(),
             are_destroyed: true,
         });
         assert_eq!(observe(&cluster).await, (Error::Damaged, DamageKind::Lost));
@@ -635,13 +641,13 @@ async fn write_quorum_covers_the_loss_of_a_rack() {
     };
     (0..)
         .zip(&mut cluster.layout.drives)
-        .for_each(|(node, entry)| entry.node = node);
+        .for_each(|(node, entry)| entry.node = NodeId::new(node));
     assert_eq!(quorum_of_new_object(&cluster).await, (6, 7));
     cluster
         .layout
         .drives
         .iter_mut()
-        .for_each(|entry| entry.labels.rack = format!("rack {}", entry.node / 3));
+        .for_each(|entry| entry.labels.rack = format!("rack {}", entry.node.as_u64() / 3));
     assert_eq!(quorum_of_new_object(&cluster).await, (6, 9));
     cluster.fixture.drives[..3]
         .iter()

@@ -8,7 +8,7 @@ use futures_util::future::join_all;
 use parking_lot::Mutex;
 use proto::forward::{ForwardRequest, ForwardResponse};
 use store::{ForwardError, ForwardFuture, ForwardTransport, Store};
-use types::{Epoch, Slot};
+use types::{DriveNumber, Epoch, Slot};
 
 /// What happens to a forwarded request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -142,7 +142,7 @@ impl ForwardTransport for NodeTransport {
         if let Some(membership) = *self.network.pending_admission.lock()
             && let Some(store) = self.network.store(self.node)
         {
-            store.admit_drive(0, membership);
+            store.admit_drive(DriveNumber::new(0), membership);
         }
         Box::pin(async { true })
     }

@@ -64,7 +64,7 @@ impl Nodes {
             network,
             stores,
         };
-        for slot in (0..Slot::COUNT).map(Slot::new) {
+        for slot in Slot::all() {
             nodes.grant(slot, slot.index() % NODES, 1);
         }
         let held = |node| {

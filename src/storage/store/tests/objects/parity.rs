@@ -7,7 +7,7 @@ use drive::Fault;
 use futures_util::StreamExt;
 use store::{Cause, Error, HealDepth, ParityCandidate, ParityLimits, RetentionChange, Store};
 use tokio::time::sleep;
-use types::{ByteRange, Epoch, Retention, RetentionMode, VersionId};
+use types::{ByteRange, Epoch, NamespaceId, Retention, RetentionMode, VersionId};
 
 use crate::fixture::{
     Fixture, bucket, content, delete, find, flip_bit, get, get_version, headers, key, put, quiesce,
@@ -43,7 +43,7 @@ pub(crate) async fn change(store: &Store, version: VersionId, parity: u8) -> Res
         version,
     };
     store
-        .reencoder(0)
+        .reencoder(NamespaceId::ZERO)
         .unwrap()
         .change_parity(&candidate, exactly(parity))
         .await
@@ -164,7 +164,7 @@ async fn scan_finds_null_foreign_and_noncurrent_versions_once() {
     }
     import(&store, "k", version(1), b"late").await.unwrap();
     delete(&store, "k").await.unwrap();
-    let reencoder = store.reencoder(0).unwrap();
+    let reencoder = store.reencoder(NamespaceId::ZERO).unwrap();
     for expected in [12, 0] {
         let (mut after, mut found) = (None, 0);
         loop {
@@ -326,7 +326,7 @@ async fn degraded_write_is_tracked_and_reclaimed_only_on_a_healthy_row() {
     for shape in SHAPES {
         let fixture = Fixture::new(5, 1);
         let store = fixture.store(1);
-        let reencoder = store.reencoder(0).unwrap();
+        let reencoder = store.reencoder(NamespaceId::ZERO).unwrap();
         fixture.drives[0].inject_fault(Fault::Offline);
         let bytes = write(&store, shape).await;
         assert_eq!(reencoder.take_tracked().unwrap().key, key("k"));

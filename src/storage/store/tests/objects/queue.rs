@@ -21,7 +21,7 @@ use store::{
 };
 use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
-use types::{BucketId, Epoch};
+use types::{BucketId, DriveNumber, Epoch, NamespaceId, NodeId};
 
 use crate::fixture::{
     Fixture, bucket, content, delete, delete_version, find, get, grant, headers, key, put,
@@ -361,7 +361,7 @@ async fn entries_survive_a_power_cut_a_rebuild_and_the_loss_of_the_other_drives(
     wiped.iter().for_each(MemoryDrive::wipe);
     set_fault(wiped, Fault::Rebuilding, true);
     let store = start(&fixture, 2, &[&target]);
-    store.admit_drive(0, Epoch::new(0, 3));
+    store.admit_drive(DriveNumber::new(0), Epoch::new(0, 3));
     run_scan(&store, HealDepth::Records).await;
     assert_eq!(wiped[0].queue_entries(), others[0].queue_entries());
     drop(store);
@@ -682,7 +682,8 @@ async fn width_changes_while_the_target_is_down() {
     widths.apply(&store, Stage::New);
     let written = put(&store, "recreated", b"22").await.seq;
     let ids = widths.new.drives[0].queue_entries().into_iter();
-    let ids = ids.filter(|id| id.change.slot == slot_of("recreated").in_namespace(1));
+    let ids =
+        ids.filter(|id| id.change.slot == slot_of("recreated").in_namespace(NamespaceId::new(1)));
     assert_eq!(ids.filter(|id| id.change.seq < written).count(), 2);
     widths.purge_old(&store, 3).await;
     drop(store);
@@ -975,16 +976,16 @@ async fn batch_is_read_from_rows_that_differ_only_in_their_membership_index() {
         let fixture = Fixture::new(1, 0);
         let target = Target::new("a", false);
         let process = start(&fixture, 1, &[&target]);
-        let mut layout = Layout::new(1, 0, vec![1]);
+        let mut layout = Layout::new(1, 0, vec![NodeId::new(1)]);
         for name in ["a", "b"] {
             put(&process, name, b"data").await;
-            layout.rows[slot_of(name).index()].fence = 2;
+            layout.rows[slot_of(name).index()].fence = Epoch::new(0, 2);
         }
-        layout.rows[slot_of(vacated).index()].membership = 2;
+        layout.rows[slot_of(vacated).index()].membership = Epoch::new(0, 2);
         drop(process);
 
         let admission = Admission {
-            epoch: 0,
+            epoch: Epoch::ZERO,
             in_quorum: true,
         };
         let store = fixture.store_with(3, services(&[&target]));

@@ -7,7 +7,7 @@ use std::time::Duration;
 use drive::Fault;
 use parking_lot::Mutex;
 use store::{HealDepth, Rebuild, RebuildStep, Store, StoreServices};
-use types::{Epoch, Slot, Timestamp};
+use types::{DriveNumber, Epoch, NamespaceId, Slot, Timestamp};
 
 use crate::fixture::{
     Fixture, bucket, content, headers, key, put, put_params, quiesce, slot_of, try_put,
@@ -55,7 +55,7 @@ async fn keys_are_rebuilt_in_the_order_of_their_writes() {
     let store = fixture.store_with(1, services);
     fill(&store).await;
     replace(&fixture.drives[..1]);
-    let mut rebuild = store.healer().rebuild(0, None).unwrap();
+    let mut rebuild = store.healer().rebuild(NamespaceId::ZERO, None).unwrap();
     while rebuild.stats().keys == 0 {
         rebuild.step().await;
     }
@@ -73,7 +73,7 @@ async fn small_object_is_read_twice_from_each_drive() {
     fill(&store).await;
     replace(&fixture.drives[..1]);
     let before = fixture.drives[1].read_count();
-    let mut rebuild = store.healer().rebuild(0, None).unwrap();
+    let mut rebuild = store.healer().rebuild(NamespaceId::ZERO, None).unwrap();
     assert_eq!(finish_round(&mut rebuild).await, RebuildStep::Finished);
     // Raising the fences takes two reads per slot.
     let fence_reads = 2 * u64::from(Slot::COUNT);
@@ -87,16 +87,16 @@ async fn one_node_rebuilds_all_slots_in_one_round_while_leases_move() {
     fill(&nodes.stores[0]).await;
     replace(&nodes.fixture.drives[..1]);
     let healer = nodes.stores[0].healer();
-    let mut rebuild = healer.rebuild(0, None).unwrap();
+    let mut rebuild = healer.rebuild(NamespaceId::ZERO, None).unwrap();
     let mut epoch = 1;
     while rebuild.step().await == RebuildStep::Continue {
         epoch += 1;
-        for slot in (0..Slot::COUNT).map(Slot::new) {
+        for slot in Slot::all() {
             nodes.grant(slot, (slot.index() + epoch as usize) % NODES, epoch);
         }
         assert!(!rebuild.is_outdated());
     }
-    assert!(epoch > 3 && !healer.needs_rebuild(0));
+    assert!(epoch > 3 && !healer.needs_rebuild(NamespaceId::ZERO));
     let stats = rebuild.stats();
     assert_eq!(
         (stats.keys, stats.examined, stats.repaired),
@@ -111,18 +111,21 @@ async fn resumed_rebuild_continues_and_then_compares_the_earlier_keys() {
     let store = fixture.store(1);
     fill(&store).await;
     replace(&fixture.drives[..1]);
-    let mut rebuild = store.healer().rebuild(0, None).unwrap();
+    let mut rebuild = store.healer().rebuild(NamespaceId::ZERO, None).unwrap();
     while rebuild.stats().keys == 0 {
         rebuild.step().await;
     }
     let done = rebuild.stats().keys;
     let position = rebuild.position();
     replace(&fixture.drives[..1]);
-    store.admit_drive(0, Epoch::new(0, 2));
+    store.admit_drive(DriveNumber::new(0), Epoch::new(0, 2));
     assert!(rebuild.is_outdated());
 
     let store = fixture.store(3);
-    let mut resumed = store.healer().rebuild(0, Some(&position)).unwrap();
+    let mut resumed = store
+        .healer()
+        .rebuild(NamespaceId::ZERO, Some(&position))
+        .unwrap();
     assert_eq!(finish_round(&mut resumed).await, RebuildStep::Repeat);
     assert_eq!(resumed.stats().repaired, KEYS - done);
     assert!(store.healer().verified_drives().is_empty());
@@ -144,7 +147,7 @@ async fn only_failed_keys_are_repeated() {
         }
     });
     let healer = nodes.stores[0].healer();
-    let mut rebuild = healer.rebuild(0, None).unwrap();
+    let mut rebuild = healer.rebuild(NamespaceId::ZERO, None).unwrap();
     assert_eq!(finish_round(&mut rebuild).await, RebuildStep::Repeat);
     assert!(healer.verified_drives().is_empty());
     assert_eq!(finish_round(&mut rebuild).await, RebuildStep::Finished);
@@ -172,15 +175,15 @@ async fn rebuild_needs_all_leaseholders_to_know_the_admission() {
     let admission = Epoch::new(0, 5);
     let store = &nodes.stores[0];
     for store in &nodes.stores[..NODES - 1] {
-        store.admit_drive(0, admission);
+        store.admit_drive(DriveNumber::new(0), admission);
     }
     assert!(verified_drives(store).await.is_empty());
-    nodes.stores[NODES - 1].admit_drive(0, admission);
+    nodes.stores[NODES - 1].admit_drive(DriveNumber::new(0), admission);
     nodes.network.set_outcomes(|| RequestOutcome::ResponseLost);
     assert!(verified_drives(store).await.is_empty());
     nodes.network.set_outcomes(|| RequestOutcome::Delivered);
     assert_eq!(verified_drives(store).await, [0]);
-    store.admit_drive(0, Epoch::new(0, 6));
+    store.admit_drive(DriveNumber::new(0), Epoch::new(0, 6));
     assert!(
         store.healer().verified_drives().is_empty(),
         "admitted again"
@@ -195,7 +198,10 @@ async fn result_does_not_apply_to_a_drive_that_was_wiped_again() {
     replace(&fixture.drives[..1]);
     assert_eq!(verified_drives(&store).await, [0]);
     replace(&fixture.drives[..1]);
-    assert!(store.healer().verified_drives().is_empty() && store.healer().needs_rebuild(0));
+    assert!(
+        store.healer().verified_drives().is_empty()
+            && store.healer().needs_rebuild(NamespaceId::ZERO)
+    );
 }
 
 /// That node could still be reading from the drive's predecessor.
@@ -206,9 +212,9 @@ async fn leaseholder_that_missed_an_admission_does_not_report_on_a_key() {
     put(other, "a", b"x").await;
     let key = key("a");
     let heal = || other.healer().heal(bucket(), &key, HealDepth::Records);
-    other.admit_drive(0, Epoch::new(0, 5));
+    other.admit_drive(DriveNumber::new(0), Epoch::new(0, 5));
     assert!(heal().await.is_err());
-    leaseholder.admit_drive(0, Epoch::new(0, 5));
+    leaseholder.admit_drive(DriveNumber::new(0), Epoch::new(0, 5));
     assert!(heal().await.unwrap().clean);
 }
 
@@ -271,7 +277,7 @@ async fn scrub_continues_on_another_node_without_repeating_keys() {
     for store in nodes.stores.iter().cycle() {
         let mut scrub = store
             .healer()
-            .scrub(store.partition_ids(0)[0], Some(&position))
+            .scrub(store.partition_ids(NamespaceId::ZERO)[0], Some(&position))
             .unwrap();
         let has_more = scrub.step().await && scrub.step().await;
         keys += scrub.stats().keys;

@@ -4,6 +4,7 @@ use std::ops::Bound;
 
 use drive::{Fault, IndexRange};
 use store::Store;
+use types::DriveNumber;
 
 use crate::fixture::{Fixture, content, flip_bit, put, quiesce, record_id, record_key};
 
@@ -38,10 +39,20 @@ async fn range_is_redundant_only_while_all_other_drives_vote() {
         make_unreadable(&fixture, &store, "b", &[0]).await;
         for fault in [Fault::Offline, Fault::Rebuilding] {
             fixture.drives[3].inject_fault(fault);
-            assert!(!store.healer().is_redundant(0, &range_of("b")).await);
+            assert!(
+                !store
+                    .healer()
+                    .is_redundant(DriveNumber::new(0), &range_of("b"))
+                    .await
+            );
             fixture.drives[3].clear_fault(fault);
         }
-        assert!(store.healer().is_redundant(0, &range_of("b")).await);
+        assert!(
+            store
+                .healer()
+                .is_redundant(DriveNumber::new(0), &range_of("b"))
+                .await
+        );
     }
 }
 
@@ -50,7 +61,12 @@ async fn range_is_not_redundant_if_no_drive_can_read_it() {
     let (fixture, store) = filled(2, 2, 100).await;
     make_unreadable(&fixture, &store, "b", &[0, 1, 2, 3]).await;
     for drive in 0..4 {
-        assert!(!store.healer().is_redundant(drive, &range_of("b")).await);
+        assert!(
+            !store
+                .healer()
+                .is_redundant(DriveNumber::new(drive), &range_of("b"))
+                .await
+        );
     }
 }
 
@@ -58,7 +74,12 @@ async fn range_is_not_redundant_if_no_drive_can_read_it() {
 async fn range_is_not_redundant_without_parity() {
     let (fixture, store) = filled(4, 0, 100).await;
     make_unreadable(&fixture, &store, "b", &[0]).await;
-    assert!(!store.healer().is_redundant(0, &range_of("b")).await);
+    assert!(
+        !store
+            .healer()
+            .is_redundant(DriveNumber::new(0), &range_of("b"))
+            .await
+    );
 }
 
 #[tokio::test(start_paused = true)]
@@ -67,6 +88,16 @@ async fn range_is_not_redundant_if_a_version_in_it_needs_the_drive() {
     let id = record_id(&store, "b").await;
     make_unreadable(&fixture, &store, "b", &[0]).await;
     assert!(flip_bit(&fixture.drives[1], "b", id, 40));
-    assert!(!store.healer().is_redundant(0, &range_of("b")).await);
-    assert!(store.healer().is_redundant(0, &range_of("d")).await);
+    assert!(
+        !store
+            .healer()
+            .is_redundant(DriveNumber::new(0), &range_of("b"))
+            .await
+    );
+    assert!(
+        store
+            .healer()
+            .is_redundant(DriveNumber::new(0), &range_of("d"))
+            .await
+    );
 }

@@ -12,7 +12,7 @@ use store::{
     Error, EtagPattern, HealDepth, ListRequest, ListedVersion, Preconditions, PutParams, Store,
     UploadsRequest, Versioning, VersionsRequest,
 };
-use types::{RecordKind, VersionId};
+use types::{DriveNumber, NamespaceId, RecordKind, VersionId};
 
 use crate::fixture::{
     Config, Fixture, bucket, content, delete, delete_version, fail_other_drive, find, get,
@@ -666,7 +666,7 @@ async fn version_in_target_is_sequenced_after_barrier_in_source() {
     put(&store, "k", b"fresh").await;
     quiesce().await;
     let barrier = headers(&widths.old.drives[0], "k").await[0];
-    let object = headers_in(&widths.new.drives[0], 1, "k").await[0];
+    let object = headers_in(&widths.new.drives[0], NamespaceId::new(1), "k").await[0];
     assert_eq!(
         (barrier.kind, object.kind),
         (RecordKind::Tombstone, RecordKind::Object)
@@ -742,7 +742,13 @@ async fn slot_that_starts_moving_behind_the_pass_is_not_finished() {
 fn give_up_first_drive(widths: &TwoWidths, epoch: u64) -> Store {
     widths.old.drives[0].inject_fault(Fault::Offline);
     let mut config = widths.config(Stage::Relocating);
-    config.layout.previous.as_mut().unwrap().given_up.insert(0);
+    config
+        .layout
+        .previous
+        .as_mut()
+        .unwrap()
+        .given_up
+        .insert(DriveNumber::new(0));
     let store = config.start(finalized_services());
     grant(&store, epoch);
     store
@@ -776,7 +782,12 @@ async fn version_that_is_lost_with_a_destroyed_drive_does_not_keep_its_key() {
 
         let store = give_up_first_drive(&widths, 2);
         let mut layout = widths.layout(Stage::Relocating);
-        layout.previous.as_mut().unwrap().given_up.insert(0);
+        layout
+            .previous
+            .as_mut()
+            .unwrap()
+            .given_up
+            .insert(DriveNumber::new(0));
         for role in [DriveRole::Draining, DriveRole::Removed] {
             layout.drives[0].role = role;
             store.apply_layout(&layout, &[], || {});

@@ -8,7 +8,7 @@ use drive::{
 };
 use store::{Cause, DriveSpace, Error, PutParams, Store, StoreServices, Versioning};
 use tokio::time::sleep;
-use types::{Epoch, VersionId};
+use types::{DriveNumber, Epoch, VersionId};
 
 use crate::fixture::{
     Fixture, content, delete_version, get, get_version, grant, headers, put, put_params, quiesce,
@@ -147,7 +147,7 @@ async fn with_reports<T>(widths: &TwoWidths, store: &Store, work: impl Future<Ou
     };
     let report = async {
         loop {
-            let drives = (0..).zip(widths.all.drives.iter().map(measure));
+            let drives = DriveNumber::all().zip(widths.all.drives.iter().map(measure));
             store.relocator().report_space(drives, 1);
             sleep(Duration::from_secs(1)).await;
         }
@@ -180,8 +180,15 @@ async fn key_that_does_not_fit_is_reported_and_leaves_the_space_to_clients() {
         assert_eq!(run_pass(store.relocator()).await.remaining, 1);
         assert_eq!(widths.old.drives[0].shard_read_count(), 0);
         let shortages = store.relocator().obstacles().space_shortages;
-        assert!(shortages.keys().eq(&[0, 1, 2, 3]), "{shortages:?}");
-        assert_eq!(shortages[&0] / 100_000, 16, "a third of 4,800 KiB");
+        assert!(
+            shortages.keys().eq(&[0, 1, 2, 3].map(DriveNumber::new)),
+            "{shortages:?}"
+        );
+        assert_eq!(
+            shortages[&DriveNumber::new(0)] / 100_000,
+            16,
+            "a third of 4,800 KiB"
+        );
         put(&store, "other", &content(300 * KIB, 2)).await;
         for version in &versions[..4] {
             let deleted = delete_version(&store, "k", Versioning::Enabled, Some(*version));

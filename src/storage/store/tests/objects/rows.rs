@@ -4,7 +4,7 @@ use drive::Fault;
 use store::{
     Error, HealDepth, ListRequest, ListedUpload, UploadsRequest, Versioning, VersionsRequest,
 };
-use types::{Slot, VersionId};
+use types::{DriveNumber, Slot, VersionId};
 
 use crate::fixture::{
     Fixture, bucket, content, delete, delete_version, flip_bit, get, get_version, headers,
@@ -165,7 +165,7 @@ async fn every_row_is_healed_and_scrubbed_and_its_drives_replaced() {
     assert_eq!((found.repaired, found.unhealed), (40, 0));
     let verified = store.healer().rebuild_all().await;
     let verified = Vec::from_iter(verified.iter().map(|drive| drive.drive));
-    assert_eq!(verified, [2, 5, 8]);
+    assert_eq!(verified, [2, 5, 8].map(DriveNumber::new));
     fixture
         .drives
         .chunks(3)
@@ -216,7 +216,7 @@ async fn all_nodes_resolve_key_to_same_row() {
         .map(|node| fixture.store_without_leases(with_transport(network.transport(node))))
         .collect();
     network.connect(&stores);
-    for slot in (0..Slot::COUNT).map(Slot::new) {
+    for slot in Slot::all() {
         (0..2).for_each(|node| network.apply_grant(node, slot, slot.index() / 2 % 2, 1));
     }
     for (number, name) in key_names(24).iter().enumerate() {

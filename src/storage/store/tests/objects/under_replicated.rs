@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use drive::Fault;
 use store::Store;
+use types::DriveNumber;
 
 use crate::fixture::{Fixture, content, get, put, quiesce};
 use crate::uploads::{complete, create, part};
@@ -22,7 +23,7 @@ async fn with_last_drive_stalled<T>(fixture: &Fixture, write: impl Future<Output
 fn depends_on(store: &Store, drive_indices: &[usize]) -> bool {
     store
         .healer()
-        .depends_on_drives(|drive_index| drive_indices.contains(&drive_index.into()))
+        .depends_on_drives(|drive_index| drive_indices.contains(&drive_index.index()))
 }
 
 /// Returns whether `k` is readable while the first two drives are offline.
@@ -186,6 +187,14 @@ async fn drives_are_needed_for_a_version_that_heal_cannot_improve() {
     let store = fixture.store(1);
     with_last_drive_stalled(&fixture, put(&store, "k", &content(SIZE, 1))).await;
     fixture.drives[5].inject_fault(Fault::Full);
-    assert!(store.healer().needs_drives(|drive| drive < 2));
-    assert!(!store.healer().needs_drives(|drive| drive < 1));
+    assert!(
+        store
+            .healer()
+            .needs_drives(|drive| drive < DriveNumber::new(2))
+    );
+    assert!(
+        !store
+            .healer()
+            .needs_drives(|drive| drive < DriveNumber::new(1))
+    );
 }

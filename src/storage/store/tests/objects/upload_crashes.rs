@@ -10,7 +10,7 @@ use drive::{
     ShardStager, StageRequest, Status, VersionSelector, WatermarkUpdate,
 };
 use store::{Error, HealDepth, Part, Store, StoreServices};
-use types::{DataId, Epoch, SequenceNumber};
+use types::{DataId, DriveNumber, Epoch, SequenceNumber};
 
 use crate::fixture::{
     Config, Fixture, bucket, content, delete, get, grant, headers, key, put, quiesce, slot_of,
@@ -114,7 +114,7 @@ impl Drive for CrashingDrive {
     fn meta_scan(&self, prefix: Bytes) -> DriveFuture<Vec<(Bytes, Bytes)>> {
         fused!(self, self.drive.meta_scan(prefix))
     }
-    fn log_positions(&self) -> (u64, Vec<(u16, u64)>) {
+    fn log_positions(&self) -> (u64, Vec<(DriveNumber, u64)>) {
         self.drive.log_positions()
     }
 }

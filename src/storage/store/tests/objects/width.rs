@@ -10,7 +10,7 @@ use layout::{
 use store::{
     Error, EtagPattern, HealDepth, Preconditions, Store, StoreServices, Versioning, VersionsRequest,
 };
-use types::{ByteRange, Epoch, Slot, SlotMask};
+use types::{ByteRange, DriveNumber, Epoch, NamespaceId, NodeId, Slot, SlotMask};
 
 use crate::fixture::{
     Config, Fixture, bucket, content, drive_identity, find, get, grant, key, list_keys,
@@ -46,9 +46,9 @@ pub(crate) enum Stage {
 
 /// The row that all slots have in one namespace.
 pub(crate) struct NamespaceRow {
-    pub(crate) namespace: u16,
+    pub(crate) namespace: NamespaceId,
     pub(crate) drives: Vec<MemoryDrive>,
-    numbers: Vec<u16>,
+    numbers: Vec<DriveNumber>,
     parity: u8,
 }
 
@@ -81,17 +81,20 @@ impl TwoWidths {
                 .iter()
                 .map(|number| drives[usize::from(*number)].clone())
                 .collect(),
-            numbers: numbers.into_iter().map(u16::from).collect(),
+            numbers: numbers
+                .into_iter()
+                .map(|number| DriveNumber::new(number.into()))
+                .collect(),
             parity,
         };
         Self {
             old: row(
-                0,
+                NamespaceId::ZERO,
                 old.geometry.parity().try_into().unwrap(),
                 (0..old_width).collect(),
             ),
             new: row(
-                1,
+                NamespaceId::new(1),
                 parity,
                 added.chain(old_width - shared..old_width).collect(),
             ),
@@ -115,7 +118,7 @@ impl TwoWidths {
             ..Layout::new(
                 row.drives.len().try_into().unwrap(),
                 row.parity,
-                vec![0; self.all.drives.len()],
+                vec![NodeId::new(0); self.all.drives.len()],
             )
         }
     }
@@ -136,7 +139,7 @@ impl TwoWidths {
                 partitions: source.partitions,
                 rows: source.rows,
                 is_started: true,
-                remaining: (0..Slot::COUNT).collect(),
+                remaining: Slot::all().collect(),
                 ..Previous::default()
             });
         Layout {
@@ -168,7 +171,12 @@ impl TwoWidths {
         for drive in &self.old.numbers {
             let mut purge = store
                 .mover()
-                .purge(*drive, 0, SlotMask::all(), Epoch::new(0, epoch))
+                .purge(
+                    *drive,
+                    NamespaceId::ZERO,
+                    SlotMask::all(),
+                    Epoch::new(0, epoch),
+                )
                 .unwrap();
             while purge.step().await.unwrap() {}
         }
@@ -196,10 +204,10 @@ fn commit_change(store: &Store, layout: &mut Layout, index: u64, change: &Layout
     let context = Context {
         epoch: Epoch::new(0, index),
         admissions: &[layout::Admission {
-            epoch: 0,
+            epoch: Epoch::ZERO,
             in_quorum: true,
         }; 16],
-        grants: &vec![index - 1; Slot::COUNT.into()],
+        grants: &vec![Epoch::new(0, index - 1); Slot::COUNT.into()],
     };
     layout.apply(change, &context).unwrap();
     store.apply_layout(layout, &[], || grant(store, index));
@@ -227,7 +235,7 @@ async fn node_that_knows_only_the_old_rows_never_reports_a_key_as_absent() {
         let widths = TwoWidths::from_old(&Fixture::new(data, parity), 2, 1);
         let store = widths.store(1, Stage::Old);
         let mut config = widths.config(Stage::Old);
-        config.drives = (0..)
+        config.drives = DriveNumber::all()
             .take(config.drives.len())
             .map(|drive| store.export_drive(drive))
             .collect();
@@ -238,7 +246,7 @@ async fn node_that_knows_only_the_old_rows_never_reports_a_key_as_absent() {
         quiesce().await;
 
         let change = WidthChange {
-            based_on: 0,
+            based_on: Epoch::ZERO,
             drives: [].into(),
             parity: 1,
             rows: vec![widths.new.numbers.clone(); Slot::COUNT.into()],
@@ -250,8 +258,8 @@ async fn node_that_knows_only_the_old_rows_never_reports_a_key_as_absent() {
             &mut layout,
             3,
             &LayoutChange::Stored {
-                node: 0,
-                revision: 2,
+                node: NodeId::new(0),
+                revision: Epoch::from_u64(2),
             },
         );
         put(&store, "fresh", b"2").await;
@@ -264,11 +272,16 @@ async fn node_that_knows_only_the_old_rows_never_reports_a_key_as_absent() {
         ));
 
         let report = LayoutChange::Relocated {
-            finished: (0..Slot::COUNT).map(|slot| (slot, 3)).collect(),
+            finished: Slot::all().map(|slot| (slot, Epoch::new(0, 3))).collect(),
             moved: RelocationStats::default(),
         };
         commit_change(&store, &mut layout, 4, &report);
-        commit_change(&store, &mut layout, 5, &LayoutChange::Retire(0));
+        commit_change(
+            &store,
+            &mut layout,
+            5,
+            &LayoutChange::Retire(NamespaceId::ZERO),
+        );
         widths.purge_old(&store, 5).await;
         assert_unavailable(&stale).await;
 
@@ -370,7 +383,12 @@ async fn half_completed_upload_can_be_aborted_without_a_drive_that_was_given_up(
 
     widths.old.drives[0].inject_fault(Fault::Offline);
     let mut layout = widths.layout(Stage::Relocating);
-    layout.previous.as_mut().unwrap().given_up.insert(0);
+    layout
+        .previous
+        .as_mut()
+        .unwrap()
+        .given_up
+        .insert(DriveNumber::new(0));
     store.apply_layout(&layout, &[], || grant(&store, 2));
     abort(&store, "k", upload).await.unwrap();
     relocate_all(&store, "given up").await;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use drive::{Fault, MemoryDrive};
 use store::{EventContext, HealDepth, PutParams, QueueAction, Store, StoreServices, WhenFull};
 use tokio::time::sleep;
-use types::Epoch;
+use types::{DriveNumber, Epoch};
 
 use super::{Process, Target, manage, run_queue, services, set_fault, stored};
 use crate::fixture::{Fixture, content, grant, put, put_params, try_put};
@@ -98,7 +98,7 @@ async fn next_leaseholder_orders_its_own_entries_after_spilled_ones_and_rebuilds
     set_fault(wiped, Fault::Rebuilding, true);
     let store = start(&fixture, 2, &target);
     write(&store, "ann", 5..7).await;
-    store.admit_drive(0, Epoch::new(0, 3));
+    store.admit_drive(DriveNumber::new(0), Epoch::new(0, 3));
     run_scan(&store, HealDepth::Records).await;
     target.take().await;
     assert_eq!(target.stats(&store).pending, 70);
@@ -213,7 +213,9 @@ async fn limit_counts_spilled_entries_and_may_wait_for_a_nearly_full_drive() {
         Arc::get_mut(&mut target).unwrap().limit.only_if_nearly_full = only_if_nearly_full;
         let store = start(&fixture, 1, &target);
         write(&store, "ann", 0..2).await;
-        store.queue().set_nearly_full_drives(BTreeSet::from([3]));
+        store
+            .queue()
+            .set_nearly_full_drives(BTreeSet::from([DriveNumber::new(3)]));
         write(&store, "ann", 2..3).await;
         write(&store, "bob", 0..1).await;
         let stats = target.stats(&store);
