@@ -4,7 +4,6 @@
 //! with the client's key (SSE-C) or a bucket key (SSE-S3 and SSE-KMS).
 
 mod body;
-mod decrypt;
 pub(crate) mod replication;
 
 use std::sync::Arc;
@@ -21,7 +20,6 @@ use store::{Checksum, Extent, ObjectMetadata, StoredVersion, Verification};
 use types::{BucketId, ByteRange, Etag, ObjectKey};
 use zeroize::Zeroizing;
 
-use self::decrypt::decrypt_shared;
 use crate::handler::S3Handler;
 use crate::metadata::{KEY_ID_HEADER, SSE_HEADER, envelope_kind};
 use crate::request::S3Request;
@@ -566,7 +564,7 @@ pub(crate) fn plaintext_stream(
     key: Option<&DataKey>,
 ) -> ObjectBytes {
     match key {
-        Some(key) => decrypt_shared(found, range, key),
+        Some(key) => store::decrypt_version(found, range, key),
         None => found
             .stream_with(range, Verification::FrameChecksums)
             .boxed(),

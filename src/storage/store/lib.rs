@@ -142,6 +142,7 @@ pub use set::services::{HISTORY_WINDOW_LEN, QUEUE_WINDOW_LEN, StoreServices};
 pub use shards::Verification;
 pub use shards::body::Body;
 pub use shards::copy::ExtentCopy;
+pub use shards::decrypt::decrypt_version;
 pub use shards::pieces::PieceReader;
 pub use shards::stream::StoredVersion;
 pub use store::drain::BucketWriteGuard;

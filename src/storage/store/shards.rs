@@ -6,6 +6,7 @@ pub(crate) mod body;
 mod body_reader;
 mod content_check;
 pub(crate) mod copy;
+pub(crate) mod decrypt;
 pub(crate) mod inline;
 pub(crate) mod pieces;
 mod read_ahead;

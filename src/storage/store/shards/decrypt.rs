@@ -10,10 +10,13 @@ use bytes::Bytes;
 use crypto::{ChunkBatch, CryptoError, DataKey, EncryptedPart, StreamDecryptor, ciphertext_range};
 use futures_util::stream::{self, BoxStream};
 use futures_util::{StreamExt, TryStreamExt};
-use store::{Downloads, Error, Extent, StoredVersion, Verification};
 use types::ByteRange;
 
-use crate::response::ObjectBytes;
+use crate::error::Error;
+use crate::record::metadata::Extent;
+use crate::set::downloads::Downloads;
+use crate::shards::Verification;
+use crate::shards::stream::StoredVersion;
 
 /// Decrypted pieces. After either kind of error, the rest is of no use.
 type Plaintext = BoxStream<'static, Result<Result<Bytes, CryptoError>, Error>>;
@@ -29,11 +32,11 @@ struct DecryptingReader {
 }
 
 /// Returns the plaintext of a range as a stream.
-pub(super) fn decrypt_shared(
+pub fn decrypt_version(
     found: Arc<StoredVersion>,
     range: ByteRange,
     key: &DataKey,
-) -> ObjectBytes {
+) -> BoxStream<'static, Result<Bytes, Error>> {
     let runs: Vec<EncryptedPart> = found
         .metadata
         .extents
