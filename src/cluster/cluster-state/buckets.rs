@@ -9,7 +9,7 @@ use s3_types::{
 };
 use serde::{Deserialize, Serialize};
 use stored_types::tenants::Scope;
-use types::{BucketId, Epoch, ObjectLockConfig};
+use types::{BucketId, BucketName, Epoch, ObjectLockConfig};
 
 use crate::command::Command;
 use crate::command_error::CommandError;
@@ -312,6 +312,22 @@ impl IndexedMap<Bucket> {
     pub fn by_id(&self, id: BucketId) -> Option<(&String, &Bucket)> {
         self.find(IndexKey::BucketId(id.as_u64())).next()
     }
+
+    /// Returns the names and IDs of the internal bucket and all others, sorted by name. Work that
+    /// protects or rewrites stored data must use this instead of [`Self::iter`].
+    pub fn with_internal(&self) -> impl Iterator<Item = (&str, BucketId)> {
+        let others = self.iter();
+        let others = others.map(|(name, bucket)| (name.as_str(), bucket.id()));
+        std::iter::once((BucketName::INTERNAL, BucketId::INTERNAL)).chain(others)
+    }
+
+    /// Returns the name of a bucket, which may be the internal one, or `None` if it was deleted.
+    pub fn name_of(&self, id: BucketId) -> Option<&str> {
+        match id {
+            BucketId::INTERNAL => Some(BucketName::INTERNAL),
+            _ => self.by_id(id).map(|(name, _)| name.as_str()),
+        }
+    }
 }
 
 impl State {
@@ -501,10 +517,25 @@ mod tests {
 
     #[test]
     fn bucket_id_outside_the_range_is_rejected() {
-        for id in [0, 1 << 56 | 5, u64::MAX] {
+        for id in [0, BucketId::INTERNAL.as_u64(), 1 << 56 | 5, u64::MAX] {
             let result = State::default().apply(5, &create("abc", id));
             assert_eq!(result, Err(CommandError::InvalidBucketId));
         }
+    }
+
+    #[test]
+    fn internal_bucket_is_found_only_on_request() {
+        let mut state = State::default();
+        state.apply(5, &create("000", 5)).unwrap();
+        let buckets = &state.buckets;
+        let all = Vec::from_iter(buckets.with_internal());
+        assert!(all.is_sorted() && all.len() == 2);
+        for (name, id) in all {
+            assert_eq!(buckets.name_of(id), Some(name));
+            assert_eq!(buckets.contains_key(name), id != BucketId::INTERNAL);
+            assert_eq!(buckets.by_id(id).is_some(), id != BucketId::INTERNAL);
+        }
+        assert_eq!(buckets.name_of(BucketId::from_u64(6)), None);
     }
 
     #[test]

@@ -31,6 +31,10 @@ pub enum NameError {
 pub struct BucketName(Arc<str>);
 
 impl BucketName {
+    /// What logs and reports of damage call [`BucketId::INTERNAL`](crate::BucketId::INTERNAL). It
+    /// is not a valid name, and sorts before all that are.
+    pub const INTERNAL: &str = ".internal";
+
     /// Validates a name against S3's rules for new buckets.
     ///
     /// # Errors
@@ -145,6 +149,7 @@ mod tests {
             "192.168.0.1",
             "xn--abc",
             ".abc",
+            BucketName::INTERNAL,
         ] {
             assert!(BucketName::parse(bad).is_err(), "{bad}");
         }

@@ -169,9 +169,12 @@ impl fmt::Debug for SequenceNumber {
 pub struct BucketId(u64);
 
 impl BucketId {
-    /// The numbers that a bucket can have. 0 stands for no bucket, and the highest number of 56
-    /// bits is left for the exclusive end of ranges.
-    pub const RANGE: Range<u64> = 1..(1 << 56) - 1;
+    /// The bucket of the cluster's own objects. The cluster state has no record of it, so no client
+    /// can name it. The highest number of 56 bits is left for the exclusive end of ranges.
+    pub const INTERNAL: Self = Self((1 << 56) - 2);
+
+    /// The numbers that a client's bucket can have. 0 stands for no bucket.
+    pub const RANGE: Range<u64> = 1..Self::INTERNAL.0;
 
     /// Derives the ID of a new bucket from a random number.
     pub fn from_random(random: u64) -> Self {

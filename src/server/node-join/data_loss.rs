@@ -154,10 +154,9 @@ pub(crate) async fn confirm_buckets(
 type BucketNames<'a> = BTreeMap<u64, &'a str>;
 
 fn bucket_names<'a>(states: impl IntoIterator<Item = &'a State>) -> BucketNames<'a> {
-    let buckets = states.into_iter().flat_map(|state| &state.buckets);
-    buckets
-        .map(|(name, bucket)| (bucket.id().as_u64(), name.as_str()))
-        .collect()
+    let states = states.into_iter();
+    let buckets = states.flat_map(|state| state.buckets.with_internal());
+    buckets.map(|(name, id)| (id.as_u64(), name)).collect()
 }
 
 /// Collects the objects on a drive that are in none of `buckets`.

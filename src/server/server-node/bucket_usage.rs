@@ -254,7 +254,7 @@ impl UsageSnapshot {
         }
     }
 
-    /// Returns the bytes in all buckets.
+    /// Returns the bytes in all buckets, including the internal one.
     pub fn total_bytes(&self) -> u64 {
         self.buckets.values().map(|[.., bytes]| *bytes).sum()
     }
@@ -278,7 +278,7 @@ impl UsageSnapshot {
         (self.counted_ms > 0).then_some(keys + parts.min(bytes / PART_LEN_MIN))
     }
 
-    /// Returns the usage of each counted bucket.
+    /// Returns the usage of each counted bucket, including the internal one.
     pub fn buckets(&self) -> BTreeMap<BucketId, BucketUsage> {
         let bucket = |(id, totals): (&u64, &[u64; 4])| {
             let [objects, versions, delete_markers, bytes] = *totals;

@@ -18,6 +18,7 @@ use tokio::sync::mpsc::{Receiver, Sender, channel};
 use tokio::sync::watch;
 use tokio::task::AbortHandle;
 use tokio::time::{Instant, timeout};
+use types::BucketName;
 
 use crate::heal_request::{HealJobError, HealReport, HealRequest, HealScope, HealState, HealedKey};
 
@@ -186,16 +187,17 @@ impl HealJobs {
             };
             let mut buckets = VecDeque::new();
             let mut extent = Extent::Unknown;
-            for (name, bucket) in state.buckets.iter_from(&first_bucket) {
+            let all = state.buckets.with_internal();
+            for (name, id) in all.filter(|(name, _)| *name >= first_bucket.as_str()) {
                 if !saved.include_objects || saved.bucket.as_ref().is_some_and(|only| only != name)
                 {
                     continue;
                 }
-                let after = (*name == first_bucket).then_some(last_key.as_str());
-                let job = HealJob::new(&store, bucket.id(), &saved.prefix, after, depth)
+                let after = (name == first_bucket).then_some(last_key.as_str());
+                let job = HealJob::new(&store, id, &saved.prefix, after, depth)
                     .with_dry_run(saved.dry_run);
-                buckets.push_back((name.as_str(), job));
-                extent = Extent::Objects(saved.bucket.as_ref().map(|_| bucket.id()));
+                buckets.push_back((name, job));
+                extent = Extent::Objects(saved.bucket.as_ref().map(|_| id));
             }
             let target = saved
                 .bucket
@@ -326,6 +328,9 @@ impl Job for ManualHeal<'_> {
         progress.set(self.saved.done, self.extent.clone());
         for key in self.unsent.drain(..) {
             let has_failed = failure_of(&key).is_some();
+            if key.bucket == BucketName::INTERNAL && !has_failed {
+                continue;
+            }
             if let Some(results) = &self.results
                 && let Ok(Ok(())) = timeout(RESULT_FETCH_TIMEOUT, results.send(key)).await
             {

@@ -53,7 +53,7 @@ impl TraceEvent {
             .result
             .as_ref()
             .is_ok_and(|report| report.clean && report.repaired == 0);
-        let bucket = state.buckets.by_id(visit.record_key.bucket());
+        let bucket = state.buckets.name_of(visit.record_key.bucket());
         let key = String::from_utf8_lossy(visit.record_key.key());
         Self {
             kind: if is_healthy {
@@ -66,7 +66,7 @@ impl TraceEvent {
             } else {
                 "heal.Object"
             },
-            path: format!("{}/{key}", bucket.map_or("", |(name, _)| name)),
+            path: format!("{}/{key}", bucket.unwrap_or_default()),
             time: Timestamp::from_millis(clock_ms()),
             duration: visit.duration,
             outcome: match visit.result {

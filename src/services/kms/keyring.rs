@@ -153,6 +153,9 @@ impl Keyring {
     ///
     /// The source must unwrap the key before it is used, so that no unreadable object is written.
     ///
+    /// The internal bucket always gets the built-in default key. It thus works while a key server
+    /// is down, and never makes a node depend on a key that an operator can withdraw.
+    ///
     /// # Errors
     ///
     /// Fails if the source cannot generate or unwrap the key.
@@ -162,6 +165,9 @@ impl Keyring {
         master: Option<&str>,
         key_generation: u64,
     ) -> Result<(WrappedKey, KeyEncryptionKey), Error> {
+        if bucket == BucketId::INTERNAL {
+            return Box::pin(self.internal_key(key_generation)).await;
+        }
         let default = self.active.default_key();
         let master = master.unwrap_or(default);
         let cache_key = (
@@ -189,6 +195,19 @@ impl Keyring {
             }
             result => result,
         }
+    }
+
+    async fn internal_key(&self, generation: u64) -> Result<(WrappedKey, KeyEncryptionKey), Error> {
+        let source = self.find_source(BUILT_IN, BUILT_IN_KEY)?;
+        let context = self.context(BucketId::INTERNAL);
+        let generated = source.generate(BUILT_IN_KEY, &context).await?;
+        let wrapped = WrappedKey {
+            source: BUILT_IN.to_owned(),
+            master: BUILT_IN_KEY.to_owned(),
+            generation,
+            wrapped: generated.wrapped,
+        };
+        Ok((wrapped, generated.key))
     }
 
     /// Unwraps a bucket key, using only the source that generated it.

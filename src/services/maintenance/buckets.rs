@@ -228,6 +228,9 @@ impl ClusterBucketState {
     /// Returns whether a bucket exists and is not being deleted. An unknown bucket may just have
     /// been created, so this catches up before rejecting it.
     async fn accepts_writes(&self, id: BucketId) -> bool {
+        if id == BucketId::INTERNAL {
+            return true;
+        }
         let is_open = || Some(!self.cluster_state.view().buckets.by_id(id)?.1.deleting);
         match is_open() {
             Some(is_open) => is_open,
@@ -256,7 +259,7 @@ impl BucketStateSource for ClusterBucketState {
     }
 
     fn bucket_name(&self, id: BucketId) -> Option<String> {
-        Some(self.cluster_state.view().buckets.by_id(id)?.0.clone())
+        Some(self.cluster_state.view().buckets.name_of(id)?.to_owned())
     }
 
     fn is_excluded_from_versioning(&self, bucket: BucketId, key: &str) -> bool {
@@ -269,6 +272,9 @@ impl BucketStateSource for ClusterBucketState {
     /// drains or fences them. A lease granted later may have missed the drain, but its holder has
     /// seen the deletion start, so it is rejected here.
     fn versioning(&self, id: BucketId, lease: Epoch) -> Option<Versioning> {
+        if id == BucketId::INTERNAL {
+            return Some(Versioning::Off);
+        }
         let state = self.cluster_state.view();
         let (_, bucket) = state.buckets.by_id(id)?;
         let is_open = !bucket.deleting || lease < bucket.closed_epoch;

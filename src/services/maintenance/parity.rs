@@ -213,7 +213,7 @@ impl NamespaceParity<'_> {
             sleep(RETRY_DELAY).await;
             let error = self.reencoder.change_parity(&candidate, limits).await.err()?;
             let state = self.cluster_state.view();
-            let (bucket, _) = state.buckets.by_id(candidate.bucket)?;
+            let bucket = state.buckets.name_of(candidate.bucket)?;
             let object = format!("{bucket}/{}", candidate.key.as_str());
             tracing::warn!(object, version = %candidate.version, %error, "failed to change the parity of an object version; will retry");
             progress.record_errors(1, format!("{object}: {error}"));

@@ -30,7 +30,7 @@ use kms::Keyring;
 use store::{HealDepth, ObjectMetadata, Store};
 use support::tick;
 use tokio::time::sleep;
-use types::{BucketId, NodeId, ObjectKey, RecordHeader, SequenceNumber, VersionId};
+use types::{BucketId, BucketName, NodeId, ObjectKey, RecordHeader, SequenceNumber, VersionId};
 
 use self::job::RewrapPass;
 use self::target::{JobSpec, Target};
@@ -96,10 +96,13 @@ struct Outcome {
 
 impl Outcome {
     fn add_to_progress(self, bucket: &str, key: &str, progress: &mut RewrapProgress) {
-        if let Some(key) = self.key {
-            *progress.in_use.entry(key.master_path()).or_default() += 1;
+        // Operators compare these with their own objects, to decide which keys they can withdraw.
+        if bucket != BucketName::INTERNAL {
+            if let Some(key) = self.key {
+                *progress.in_use.entry(key.master_path()).or_default() += 1;
+            }
+            progress.rewrapped += u64::from(self.is_rewrapped);
         }
-        progress.rewrapped += u64::from(self.is_rewrapped);
         if let Some(error) = self.error {
             tracing::warn!(bucket, key, %error, "failed to re-wrap object; it keeps its old key");
             progress.failed += 1;

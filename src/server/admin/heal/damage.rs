@@ -7,7 +7,7 @@ use cluster_state::{BucketSetting, Command, ReplicationChange};
 use iam::map_propose_error;
 use s3_types::{ErrorCode, S3Error};
 use store::{DamageKind, DamagedVersion, HealDepth, Resolution};
-use types::{BucketId, ObjectKey, RecordHeader, RecordKind, VersionId};
+use types::{BucketId, BucketName, ObjectKey, RecordHeader, RecordKind, VersionId};
 
 use crate::cluster::ClusterAdmin;
 use crate::context::AdminContext;
@@ -101,7 +101,7 @@ impl Handler for routes::ListDamage {
         keys.retain(|(_, key)| key.as_str().starts_with(&self.prefix));
         let mut versions = Vec::new();
         for (id, key) in keys {
-            let Some((bucket, _)) = ctx.state.buckets.by_id(id) else {
+            let Some(bucket) = ctx.state.buckets.name_of(id) else {
                 continue;
             };
             match healer.damaged_versions(id, &key, HealDepth::Shards).await {
@@ -232,7 +232,11 @@ fn describe(bucket: &str, key: &ObjectKey, version: &DamagedVersion) -> DamageEn
     }
 }
 
+/// Accepts the internal bucket, whose damage keeps the cluster unhealthy until it is resolved.
 fn bucket_id(name: &str, ctx: &AdminContext) -> Result<BucketId, S3Error> {
+    if name == BucketName::INTERNAL {
+        return Ok(BucketId::INTERNAL);
+    }
     Ok(ctx
         .state
         .buckets

@@ -149,7 +149,9 @@ fn summary(id: u64, job: &RewrapJob) -> JobSummary {
 
 fn metric(id: u64, job: &RewrapJob) -> JobMetric {
     let progress = &job.progress;
-    let (last_bucket, last_object) = progress.after.clone().unwrap_or_default();
+    let after = progress.after.clone();
+    let after = after.filter(|(bucket, _)| bucket != types::BucketName::INTERNAL);
+    let (last_bucket, last_object) = after.unwrap_or_default();
     let complete = progress.state == RewrapJobState::Done && progress.failed == 0;
     JobMetric {
         job_id: job_name(id),

@@ -14,7 +14,7 @@ use proto::admin::{DriveUsageRequest, DriveUsageResponse};
 use store::Store;
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep};
-use types::{DriveNumber, NodeId, Timestamp};
+use types::{BucketId, DriveNumber, NodeId, Timestamp};
 
 use super::UsageSnapshot;
 use super::drives::{GroupUsage, report_drive_usage};
@@ -146,6 +146,10 @@ impl Collector {
                 add_group(&mut totals, usage);
             }
         }
+        // The checkpoint must not name the internal bucket before it has been used.
+        if totals.get(&BucketId::INTERNAL.as_u64()) == Some(&UsageCounters::default()) {
+            totals.remove(&BucketId::INTERNAL.as_u64());
+        }
         // A drive that becomes busy reports its last flush, which can precede the last round.
         // Quotas no longer track the writes in between.
         let until = started.checked_sub(lag);
@@ -253,7 +257,7 @@ pub fn run_collector(
                 || cluster_state.is_leader()
                 || cluster_state.is_read_only()
             {
-                let buckets = state.buckets.values().map(|bucket| bucket.id().as_u64());
+                let buckets = state.buckets.with_internal().map(|(_, id)| id.as_u64());
                 let mut buckets: Vec<u64> = buckets.collect();
                 buckets.sort_unstable();
                 pause += PAUSE_PER_BUCKET * u32::try_from(buckets.len()).unwrap_or(u32::MAX);
@@ -298,7 +302,6 @@ mod tests {
 
     use layout::Layout;
     use proto::admin::UsageDrive;
-    use types::BucketId;
 
     use super::*;
 

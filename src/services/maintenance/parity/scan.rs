@@ -136,7 +136,7 @@ impl<'a> ScanJob<'a> {
                 && retry.is_none_or(|(_, at)| *at <= Instant::now())
                 && (state.requested_parity(&stored).is_some() || namespace.may_reclaim());
             let pass = is_due.then(|| state.resume(&stored))?;
-            let buckets = Vec::from_iter(view.buckets.values().map(|bucket| bucket.id()));
+            let buckets = Vec::from_iter(view.buckets.with_internal().map(|(_, id)| id));
             progress.set(
                 pass.scanned,
                 Extent::SetVersions {

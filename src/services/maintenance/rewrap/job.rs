@@ -113,11 +113,10 @@ impl<'a> RewrapPass<'a> {
         };
         let buckets = state
             .buckets
-            .iter()
-            .filter(|(name, _)| name.as_str() >= first_bucket)
-            .filter_map(|(name, bucket)| {
+            .with_internal()
+            .filter(|(name, _)| *name >= first_bucket)
+            .filter_map(|(name, id)| {
                 let prefix = spec.prefix(name)?;
-                let id = bucket.id();
                 let after = (name == first_bucket).then_some(last_key);
                 let uploads = after.is_none().then(|| UploadsRequest {
                     bucket: id,
