@@ -21,6 +21,7 @@ pub mod heal_request;
 mod heal_status;
 pub mod import;
 pub mod initial_buckets;
+pub mod internal;
 mod job_report;
 pub mod join_audit;
 pub mod keyring;

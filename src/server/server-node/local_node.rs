@@ -8,6 +8,7 @@ use admin_types::import::ImportStatus;
 use cluster_state::{ClusterState, Credential};
 use health::NodeReport;
 use iam::Iam;
+use internal_bucket::InternalBucket;
 use kms::Keyring;
 use maintenance::MaintenanceStats;
 use node_drives::topology::{LayoutView, Topology};
@@ -78,6 +79,8 @@ pub struct LocalNode {
     pub topology: Arc<Topology>,
     /// The object store.
     pub store: Arc<Store>,
+    /// The cluster's own objects.
+    pub internal: Arc<InternalBucket>,
     /// This node's replica of the cluster state.
     pub cluster_state: Arc<ClusterState>,
     /// The CA of the node certificates.

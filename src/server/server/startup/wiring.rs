@@ -23,6 +23,7 @@ use server_import::{IMPORT_CALLER, Importer};
 use server_node::bucket_usage::UsageSnapshot;
 use server_node::heal_jobs::HealJobs;
 use server_node::initial_buckets::create_initial_buckets;
+use server_node::internal::open_internal_bucket;
 use server_node::keyring::open_keyring;
 use server_node::local_node::{LocalNode, SetupStatus};
 use server_node::replicator::new_replicator;
@@ -99,6 +100,7 @@ pub(super) fn build_node(
         certificates: context.certificates.cloned(),
         topology: Arc::clone(&started.topology),
         store: Arc::clone(&started.store),
+        internal: open_internal_bucket(started, &keyring),
         cluster_state: Arc::clone(&started.cluster_state),
         node_ca: Arc::clone(&started.node_ca),
         maintenance: Arc::clone(maintenance.stats()),

@@ -17,9 +17,10 @@ const ARCHITECTURE: &str = include_str!("../../../../ARCHITECTURE.md");
 /// The most crates in a chain of dependencies.
 const CHAIN_LEN_MAX: usize = 12;
 /// Crates with large futures that several other crates await.
-const BOXED_FUTURE_CRATES: [&str; 7] = [
+const BOXED_FUTURE_CRATES: [&str; 8] = [
     "cluster-state",
     "store",
+    "internal-bucket",
     "maintenance",
     "node-drives",
     "node-join",
