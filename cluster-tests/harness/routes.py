@@ -162,6 +162,7 @@ ADMIN_CASES = {
     "PUT standby/progress": {"": "primary ConfigUpdate"},
     "GET fault-tolerance": {"": "ServerInfo", "bucket=none&key=none": "InspectData +ServerInfo"},
     "POST lifecycle/dry-run": {"bucket=none": "s3:PutLifecycleConfiguration +s3:ListBucketVersions"},
+    "GET prefix-usage": {"bucket=none": "s3:ListBucket s3:ListBucketVersions +s3:ListBucketMultipartUploads"},
     "POST service": {
         "action=restart&dry-run=true": "ServiceRestart",
         "action=stop&dry-run=true": "ServiceStop",

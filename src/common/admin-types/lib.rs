@@ -55,6 +55,7 @@ pub mod node_ca;
 mod openapi;
 pub mod parity;
 pub mod pools;
+pub mod prefixes;
 pub mod replication;
 pub mod routes;
 pub mod secret;

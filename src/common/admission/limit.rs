@@ -23,6 +23,8 @@ pub enum Resource {
     EventStreams,
     /// Trace, log and other admin streams.
     AdminStreams,
+    /// Scans for the largest prefixes of a bucket.
+    PrefixScans,
     /// Changes of the cluster state in progress.
     Proposals,
     /// Versions on their way to the standby site.
@@ -39,7 +41,7 @@ pub enum Resource {
 
 impl Resource {
     /// All resources, in declaration order.
-    pub(crate) const ALL: [Self; 14] = [
+    pub(crate) const ALL: [Self; 15] = [
         Self::ActiveConnections,
         Self::Requests,
         Self::AdminRequests,
@@ -48,6 +50,7 @@ impl Resource {
         Self::EventMemory,
         Self::EventStreams,
         Self::AdminStreams,
+        Self::PrefixScans,
         Self::Proposals,
         Self::StandbyTransfers,
         Self::Downloads,
@@ -71,6 +74,7 @@ impl Resource {
             Self::EventMemory => Budget::new(64 << 20),
             Self::EventStreams => Budget::new(512).with_account_max(128),
             Self::AdminStreams => Budget::new(32).with_reserve(8),
+            Self::PrefixScans => Budget::new(4).with_reserve(1).with_account_max(1),
             Self::StandbyTransfers => Budget::new(128).with_account_max(32),
             Self::Proposals => Budget::new(64).with_reserve(48).with_account_max(2),
         }
@@ -80,7 +84,7 @@ impl Resource {
     pub(crate) fn wait_max(self) -> Duration {
         match self {
             Self::StandbyTransfers | Self::DownloadReads => Duration::MAX,
-            Self::AdminRequests => Duration::from_secs(60),
+            Self::AdminRequests | Self::PrefixScans => Duration::from_secs(60),
             Self::DownloadMemory => Duration::from_secs(5),
             _ => Duration::from_secs(30),
         }
@@ -142,6 +146,7 @@ impl Limit {
             Self::Share(Resource::EventMemory) => "event_memory",
             Self::Share(Resource::EventStreams) => "event_streams",
             Self::Share(Resource::AdminStreams) => "admin_streams",
+            Self::Share(Resource::PrefixScans) => "prefix_scans",
             Self::Share(Resource::Proposals) => "proposals",
             Self::Share(Resource::StandbyTransfers) => "standby_transfers",
             Self::Share(Resource::Downloads) => "downloads",

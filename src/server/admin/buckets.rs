@@ -3,6 +3,7 @@
 
 mod bulk_jobs;
 mod lifecycle_preview;
+mod prefix_usage;
 mod tenants;
 
 use std::collections::BTreeMap;

@@ -10,7 +10,7 @@ use health::NodeReport;
 use iam::Iam;
 use internal_bucket::InternalBucket;
 use kms::Keyring;
-use maintenance::MaintenanceStats;
+use maintenance::{MaintenanceStats, PrefixScanStats};
 use node_drives::topology::{LayoutView, Topology};
 use node_join::CaManager;
 use parking_lot::Mutex;
@@ -97,6 +97,8 @@ pub struct LocalNode {
     pub encrypts_by_default: bool,
     /// The progress of heal scans and scrubs.
     pub maintenance: Arc<MaintenanceStats>,
+    /// The scans for a bucket's largest prefixes.
+    pub prefix_scans: PrefixScanStats,
     /// The latest bucket usage, summed here or fetched from the leader.
     pub usage: watch::Receiver<UsageSnapshot>,
     /// The parity that the usage omits.

@@ -39,6 +39,7 @@ impl MonitoredNode for LocalNode {
         self.node_ca.version().write_metrics(page);
         self.replicator.write_metrics(page);
         self.jobs.write_metrics(page);
+        self.prefix_scans.write_metrics(page);
         sources.notifier.write_metrics(page, &self.store);
         sources.sinks.audit.write_metrics(page);
         sources.sinks.auth_failures.write_metrics(page);

@@ -7,7 +7,8 @@
 //!   deletion and key re-wraps.
 //!
 //! Everything that walks stored keys is a [`Job`] of the node's [`JobRunner`]. A job that
-//! works through a listing keeps its place in a [`Walk`].
+//! works through a listing keeps its place in a [`Walk`]. So does a [`PrefixScan`], which runs
+//! for a request instead.
 //!
 //! "Commit rule N" in comments refers to `docs/internals/commit-protocol.md`.
 //!
@@ -43,6 +44,7 @@ mod lease_renewal;
 mod lifecycle_scan;
 mod lifecycle_source;
 mod parity;
+mod prefix_scan;
 mod rebuild;
 mod relocation;
 mod rewrap;
@@ -66,6 +68,8 @@ pub use lease_renewal::renew_leases;
 pub use lifecycle_scan::run_lifecycle;
 pub use lifecycle_source::{ClusterLifecycle, IsUnreplicated, LifecycleAudit};
 pub use parity::{parity_status, run_parity};
+pub use prefix_scan::stats::{PrefixScanMeter, PrefixScanStats};
+pub use prefix_scan::{PrefixQuery, PrefixScan};
 pub use relocation::run_relocation;
 pub use rewrap::{Rewrapper, fail_mismatched_rewraps};
 pub use runner::checkpoint::LocalCheckpoint;

@@ -10,7 +10,7 @@
 //! - Its position never passes an unfinished item, so neither an error nor a crash skips one.
 
 #[cfg(test)]
-mod tests;
+pub(crate) mod tests;
 pub(crate) mod versions;
 
 use std::collections::VecDeque;

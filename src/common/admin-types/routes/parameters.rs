@@ -250,6 +250,9 @@ macro_rules! choices {
         pub enum $name {$($(#[$doc])+ $variant,)+}
 
         impl $name {
+            /// All values.
+            pub const ALL: &[Self] = &[$(Self::$variant),+];
+
             /// Returns the value of the parameter.
             pub fn as_str(self) -> &'static str {
                 match self {$(Self::$variant => $word,)+}
@@ -326,6 +329,34 @@ choices! {
         Keep = "keep",
         /// Their access keys and grants are removed.
         Remove = "remove",
+    }
+    /// The order of a bucket's prefixes. Sizes and counts are sorted largest first.
+    #[derive(Default)]
+    PrefixOrder or Size else "Set `sort` to `size`, `current`, `objects`, `noncurrent`, \
+        `versions`, `markers`, `uploads`, `old`, `oldest`, `newest` or `name`." {
+        /// By the size of all versions.
+        #[default]
+        Size = "size",
+        /// By the size of the current versions.
+        Current = "current",
+        /// By their number.
+        Objects = "objects",
+        /// By the size of the noncurrent versions.
+        Noncurrent = "noncurrent",
+        /// By their number.
+        Versions = "versions",
+        /// By the number of delete markers.
+        Markers = "markers",
+        /// By the number of incomplete uploads.
+        Uploads = "uploads",
+        /// By the size of the versions that are at least 90 days old.
+        Old = "old",
+        /// The prefix with the oldest version first.
+        Oldest = "oldest",
+        /// The prefix with the newest version first.
+        Newest = "newest",
+        /// As in a listing.
+        Name = "name",
     }
     /// An action on all server processes.
     ServiceCommand {

@@ -15,15 +15,15 @@ use super::body::{
 use super::parameters::{
     AccountStatus, Anonymize, Arguments, Bucket, CautionFlag, CommaList, ControlFlags, Count,
     DaysAhead, Descriptor, ExplicitFlag, FormerUsers, Hidden, KeyTypes, LenientNumber, Name, Node,
-    OrEmpty, OtherFlags, Parameter, Period, Presence, ProviderName, ProviderType, Realm,
-    RolloutFlags, ServiceCommand, SessionRealm, Subpath, Unchecked, Verbatim, Version2,
+    OrEmpty, OtherFlags, Parameter, Period, PrefixOrder, Presence, ProviderName, ProviderType,
+    Realm, RolloutFlags, ServiceCommand, SessionRealm, Subpath, Unchecked, Verbatim, Version2,
 };
 use super::{OnNodes, Permission, Property, Request, Route, Target};
 use crate::{
     access, access_keys as keys, advisor, batch, buckets, bulk, config, damage, diagnostics,
     events, fault_map, heal, history, iam, iam_archive, import, info, jobs, kms, layout, lifecycle,
-    links, node_ca, parity, pools, replication, secret, service, speed_test, standby, tenants,
-    update,
+    links, node_ca, parity, pools, prefixes, replication, secret, service, speed_test, standby,
+    tenants, update,
 };
 
 type ByName<T> = BTreeMap<String, T>;
@@ -299,6 +299,14 @@ routes! { $
             = POST "lifecycle/dry-run"
             AnyOf ["s3:PutLifecycleConfiguration"] + ["s3:ListBucketVersions"],
             Xml => Json<lifecycle::DryRunReport>, ReadOnly;
+        /// Sums the keys that start with `prefix` by the next `/`. Streams the progress, and then
+        /// the first `limit` prefixes (50 by default, at most 1,000) in the order `sort`. Each
+        /// action is evaluated as for a recursive listing of `prefix`, and adds what that shows.
+        GetPrefixUsage {
+            bucket: Bucket, prefix: OrEmpty, sort: PrefixOrder, reverse: bool, limit: Count
+        } = GET "prefix-usage"
+            AnyOf ["s3:ListBucket s3:ListBucketVersions"] + ["s3:ListBucketMultipartUploads"],
+            Empty => Lines<Json<prefixes::PrefixScanUpdate>>;
         /// Lists the busiest users.
         ListTopUsers: OnNodes = GET "top/users" AnyOf ["ServerInfo ConfigUpdate"],
             Empty => Json<tenants::ActivityReport>, WithoutQuorum;

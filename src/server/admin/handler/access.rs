@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use admin_types::routes::{Permission, Route, action_names};
-use auth::{Action, Identity, Resource};
+use auth::{Action, ConditionValues, Identity, Resource};
 use cluster_state::{ServiceAccount, State};
 use types::BucketName;
 
@@ -14,6 +14,8 @@ pub(crate) struct Access {
     pub(crate) any_of: Vec<Action>,
     /// What policies are evaluated against.
     pub(crate) resource: Resource,
+    /// The prefix of a request that is authorized like a listing; see [`listing_conditions`].
+    pub(crate) listed_prefix: Option<String>,
     /// Whether the caller acts on their own account, which is allowed unless explicitly denied.
     pub(crate) is_self_service: bool,
     /// Whether the request is denied, whatever policies allow.
@@ -31,6 +33,7 @@ impl Access {
                 _ => parse_actions(route.actions),
             },
             resource: Resource::Service,
+            listed_prefix: None,
             is_self_service: false,
             is_denied: match route.permission {
                 Permission::AnyOf | Permission::AnyOfUnlessDenied | Permission::Selected => false,
@@ -53,6 +56,14 @@ impl Access {
     pub(crate) fn set_bucket(&mut self, name: &str) {
         self.resource = BucketName::parse(name).map_or(Resource::Service, Resource::Bucket);
     }
+}
+
+/// Returns the condition values of a recursive listing of `prefix`, with pages of the default size.
+pub(crate) fn listing_conditions(prefix: &str) -> ConditionValues {
+    let mut conditions = ConditionValues::default();
+    conditions.set("s3:prefix", prefix);
+    conditions.set("s3:max-keys", "1000");
+    conditions
 }
 
 /// Returns the actions in a column of the table. An unknown name grants nothing.

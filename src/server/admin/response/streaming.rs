@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use admission::{Connection, Resource};
 use bytes::Bytes;
+use futures_util::future::BoxFuture;
 use http_body::{Body, Frame};
+use parking_lot::Mutex;
 use s3_types::S3Error;
 use tokio::sync::mpsc;
 use tokio::time::{Interval, MissedTickBehavior, interval};
@@ -28,6 +30,22 @@ pub(crate) fn stream_lines(
     start_stream(connection, JSON, lines, Some(keep_alive))
 }
 
+/// Streams the lines that `work` sends, with keep-alive spaces.
+///
+/// The task of the connection runs `work`. It is therefore charged to the caller, and is dropped
+/// when the client disconnects.
+pub(crate) fn stream_work(
+    connection: &Connection,
+    work: impl FnOnce(mpsc::Sender<Bytes>) -> BoxFuture<'static, ()>,
+) -> Result<AdminResponse, S3Error> {
+    let (sender, lines) = mpsc::channel(1);
+    let mut response = stream_lines(connection, || lines)?;
+    if let Content::Stream(body) = &mut response.content {
+        body.work = Mutex::new(Some(work(sender)));
+    }
+    Ok(response)
+}
+
 /// Streams a slowly produced body unchanged, without keep-alive spaces.
 pub(crate) fn stream_raw(
     connection: &Connection,
@@ -45,7 +63,11 @@ fn start_stream(
 ) -> Result<AdminResponse, S3Error> {
     connection.hold(connection.try_acquire(Resource::AdminStreams, 1)?);
     let lines = lines();
-    let content = Content::Stream(StreamingBody { lines, keep_alive });
+    let content = Content::Stream(StreamingBody {
+        lines,
+        keep_alive,
+        work: Mutex::new(None),
+    });
     Ok(AdminResponse::new(content_type, content))
 }
 
@@ -54,6 +76,8 @@ pub struct StreamingBody {
     lines: mpsc::Receiver<Bytes>,
     /// `None` if the format does not allow spaces between chunks.
     keep_alive: Option<Interval>,
+    /// Sends the lines, unless another task does. The mutex only makes the body `Sync`.
+    work: Mutex<Option<BoxFuture<'static, ()>>>,
 }
 
 impl Body for StreamingBody {
@@ -64,6 +88,8 @@ impl Body for StreamingBody {
         mut self: Pin<&mut Self>,
         context: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        let work = self.work.get_mut();
+        work.take_if(|work| work.as_mut().poll(context).is_ready());
         if let Poll::Ready(line) = self.lines.poll_recv(context) {
             return Poll::Ready(line.map(|line| Ok(Frame::data(line))));
         }
@@ -99,6 +125,30 @@ mod tests {
         drop(sender);
         assert_eq!(next().await.unwrap(), "{}\n");
         assert_eq!(next().await, None, "the stream must end with its channel");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn work_advances_with_its_body_and_is_dropped_with_it() {
+        use http_body_util::BodyExt;
+
+        let connection = Connection::open(&Default::default(), [127, 0, 0, 1].into());
+        let (guard, mut dropped) = mpsc::channel::<()>(1);
+        let response = stream_work(&connection, |lines| {
+            Box::pin(async move {
+                let _guard = guard;
+                while lines.send(Bytes::from_static(b"{}\n")).await.is_ok() {}
+            })
+        });
+        let Content::Stream(mut body) = response.unwrap().content else {
+            panic!("the response is not a stream");
+        };
+        for _ in 0..3 {
+            let frame = body.frame().await.unwrap().unwrap();
+            assert_eq!(frame.into_data().unwrap(), "{}\n");
+        }
+        assert!(!dropped.is_closed());
+        drop(body);
+        assert_eq!(dropped.recv().await, None);
     }
 
     #[test]

@@ -10,7 +10,7 @@ use s3_types::{ErrorCode, S3Error};
 
 use super::table::Operation;
 use crate::context::account_name;
-use crate::handler::access::Caller;
+use crate::handler::access::{Caller, listing_conditions};
 use crate::iam::service_accounts::with_min_lifetime;
 
 /// Checks that the caller may perform `operation`, and returns the proof.
@@ -33,6 +33,9 @@ pub(super) fn authorize(
     if access.is_denied {
         return Err(ErrorCode::AccessDenied.into());
     }
+    let listing = access.listed_prefix.as_deref().map(listing_conditions);
+    let lister = listing.map(|conditions| requester.with_keys(&conditions));
+    let requester = lister.as_ref().unwrap_or(requester);
     match operation.route().permission {
         Permission::Anyone | Permission::Link => {
             let (no_policies, context) = Default::default();

@@ -104,6 +104,7 @@ pub(super) fn build_node(
         cluster_state: Arc::clone(&started.cluster_state),
         node_ca: Arc::clone(&started.node_ca),
         maintenance: Arc::clone(maintenance.stats()),
+        prefix_scans: Default::default(),
         keyring,
         encrypts_by_default: config.keys.default_encryption.is_some(),
         usage,

@@ -61,7 +61,7 @@ async fn failed_page_is_read_again_and_pending_items_hold_the_position() {
 }
 
 /// Returns a store whose bucket 1 has one version for each of `keys`.
-async fn store_with(keys: &[&str]) -> Store {
+pub(crate) async fn store_with(keys: &[&str]) -> Store {
     let deployment = DeploymentId::from_bytes([1; 16]);
     let drive = |index: u8| {
         let identity = Identity {

@@ -17,6 +17,8 @@ pub struct KeyVersion {
     pub key: Arc<str>,
     /// Its record header.
     pub header: RecordHeader,
+    /// Whether it is the current version of its key.
+    pub is_latest: bool,
     /// The key before, if this is the first version of its own. A job that stores only a key can
     /// resume after that one, once it has finished all versions before this.
     pub previous_key: Option<Arc<str>>,
@@ -74,7 +76,12 @@ impl VersionCursor {
             let mut last_key = self.request.keys.after.as_deref().map(Arc::from);
             let mut items = Vec::with_capacity(page.entries.len());
             for entry in page.entries {
-                let ListedVersion::Version { key, header, .. } = entry else {
+                let ListedVersion::Version {
+                    key,
+                    header,
+                    latest,
+                } = entry
+                else {
                     continue;
                 };
                 let is_older = last_key.as_ref() == Some(&key);
@@ -83,6 +90,7 @@ impl VersionCursor {
                     items.push(KeyVersion {
                         key,
                         header,
+                        is_latest: latest,
                         previous_key,
                     });
                 }
