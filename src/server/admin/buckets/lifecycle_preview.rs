@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use admin_types::lifecycle::{DryRunReport, PlannedAction};
 use admin_types::routes;
 use admin_types::routes::parameters::parse_bucket;
-use auth::{Action, ConditionValues, Resource};
+use auth::{Action, Resource};
 use maintenance::store_versioning;
 use s3_types::{ErrorCode, S3Error, parse_lifecycle};
 use store::{DueKey, ExpiryScan, ScanPosition, Store};
@@ -16,7 +16,7 @@ use types::ObjectKey;
 
 use crate::context::AdminContext;
 use crate::handler::Handler;
-use crate::handler::access::{Access, Caller};
+use crate::handler::access::{Access, Caller, listing_conditions};
 
 /// A request starts no further page after this long, because it occupies one of the few slots for
 /// admin requests.
@@ -36,20 +36,18 @@ impl Handler for routes::DryRunLifecycle {
     async fn handle(self, ctx: &AdminContext) -> Result<DryRunReport, S3Error> {
         let admin = &ctx.admin;
         let name = parse_bucket(&self.bucket)?;
-        // The scan can reach every key, as a listing with an empty prefix does.
-        let mut keys = ConditionValues::default();
-        keys.set("s3:prefix", "");
-        let requester = ctx.requester.with_keys(&keys);
-        let authorize = |action| {
-            let resource = Resource::Bucket(name.clone());
-            requester.authorize(&ctx.state, action, resource)
-        };
-        authorize(Action::ListBucketVersions)?;
         let bucket = ctx.state.buckets.get(name.as_str());
         let bucket = bucket.ok_or(ErrorCode::NoSuchBucket)?;
         let rules = parse_lifecycle(&ctx.body)?;
-        if !rules.upload_prefixes().is_empty() {
-            authorize(Action::ListBucketMultipartUploads)?;
+        for (action, prefixes) in [
+            (Action::ListBucketVersions, rules.version_prefixes()),
+            (Action::ListBucketMultipartUploads, rules.upload_prefixes()),
+        ] {
+            for prefix in prefixes {
+                ctx.requester.yield_if_busy().await;
+                let lister = ctx.requester.with_keys(&listing_conditions(prefix));
+                lister.authorize(&ctx.state, action, Resource::Bucket(name.clone()))?;
+            }
         }
         for rule in rules.iter().filter(|rule| !rule.filter.tags.is_empty()) {
             // Only a resource that covers the whole prefix matches this key.
