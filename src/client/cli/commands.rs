@@ -25,6 +25,7 @@ mod minio_features;
 mod mirror;
 mod objects;
 mod od;
+mod prefix_usage;
 mod quota;
 mod replicate;
 mod retention;
@@ -177,7 +178,7 @@ pub(crate) enum Command {
     Stat(objects::StatArgs),
     /// Find objects and files by name, size or age.
     Find(find::FindArgs),
-    /// Summarize storage usage by folder.
+    /// Summarize storage usage by folder, or find the largest prefixes.
     Du(find::DuArgs),
     /// List folders as a tree.
     Tree(find::TreeArgs),

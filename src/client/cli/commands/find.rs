@@ -12,6 +12,7 @@ use types::Timestamp;
 
 use crate::chunk_stream::RemoteObject;
 use crate::commands::ls::LsArgs;
+use crate::commands::prefix_usage::RankingArgs;
 use crate::commands::{AgeFilter, RewindArgs, VersionArgs, WATCH_INTERVAL, share};
 use crate::compare::glob_matches;
 use crate::error::Error;
@@ -334,6 +335,8 @@ pub(crate) struct DuArgs {
     recursive: bool,
     #[command(flatten)]
     history: VersionArgs,
+    #[command(flatten)]
+    ranking: RankingArgs,
     /// ALIAS, ALIAS/BUCKET/FOLDER, or directories.
     #[arg(value_name = "PATH", required = true)]
     paths: Vec<String>,
@@ -341,6 +344,10 @@ pub(crate) struct DuArgs {
 
 impl DuArgs {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
+        if self.ranking.is_requested() {
+            let rank = async |path: &str| self.ranking.run(session, path).await;
+            return session.for_each(&self.paths, rank).await;
+        }
         let depth = if self.recursive {
             usize::MAX
         } else {
