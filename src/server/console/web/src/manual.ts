@@ -13,6 +13,7 @@ const HELP_PAGES = new Map([
   ["bucket/cors", "use/sharing.md#cors"],
   ["bucket/website", "use/sharing.md#host-a-static-website"],
   ["bucket/lifecycle", "use/lifecycle.md"],
+  ["bucket/space", "use/space.md"],
   ["bucket/events", "use/notifications.md"],
   ["bucket/replication", "operate/replication.md"],
   ["bucket/uploads", "use/objects.md#delete-uploads-and-buckets"],

@@ -72,6 +72,12 @@ export const TABS = {
       actions: ["s3:ListBucketMultipartUploads"],
       keywords: "multipart",
     },
+    {
+      id: "space",
+      label: "Space",
+      actions: ["s3:ListBucket", "s3:ListBucketVersions"],
+      keywords: "largest prefixes folders size du age noncurrent",
+    },
   ],
   identity: [
     { id: "users", label: "Users", actions: ["admin:ListUsers"] },

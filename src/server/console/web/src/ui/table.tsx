@@ -14,6 +14,8 @@ export interface Column<Row> {
   header: string;
   cell: (row: Row) => ComponentChildren;
   sort?: (row: Row) => string | number;
+  /** The name of the column's order, in a table whose rows are already `sorted`. */
+  sortId?: string;
   align?: "right";
   /** Hides the column on narrow screens. */
   optional?: boolean;
@@ -32,6 +34,8 @@ interface TableProps<Row> {
   empty?: ComponentChildren;
   /** Returns the text that the filter field matches. Without it, there is no filter. */
   search?: (row: Row) => string;
+  /** The order of rows that the server has sorted. The headers only request another one. */
+  sorted?: { id: string; descending: boolean; onSelect: (id: string) => void };
 }
 
 export function sortRows<Row>(
@@ -80,7 +84,8 @@ function columnClass<Row>({ header, align, optional }: Column<Row>): string {
 }
 
 /** A table that filters, sorts and pages rows which are all in memory. */
-export function Table<Row>({ label, rows, rowKey, columns, empty, search }: TableProps<Row>) {
+export function Table<Row>(props: TableProps<Row>) {
+  const { label, rows, rowKey, columns, empty, search, sorted } = props;
   const [filter, setFilter] = useState("");
   const [order, setOrder] = useState<SortOrder | undefined>(undefined);
   const [requestedStart, setStart] = useState(0);
@@ -109,7 +114,16 @@ export function Table<Row>({ label, rows, rowKey, columns, empty, search }: Tabl
           <thead>
             <tr>
               {columns.map((column) =>
-                column.sort ? (
+                sorted && column.sortId ? (
+                  <SortHeader
+                    class={columnClass(column)}
+                    header={column.header}
+                    order={
+                      sorted.id === column.sortId ? { ...sorted, header: column.header } : undefined
+                    }
+                    onChange={() => sorted.onSelect(column.sortId ?? "")}
+                  />
+                ) : column.sort ? (
                   <SortHeader
                     class={columnClass(column)}
                     header={column.header}

@@ -13,6 +13,7 @@ import { General } from "./general";
 import { Lifecycle } from "./lifecycle";
 import { BucketPolicy } from "./policy";
 import { Replication } from "./replication";
+import { Space } from "./space";
 import { Uploads } from "./uploads";
 import { Website } from "./website";
 
@@ -26,6 +27,7 @@ const VIEWS = {
   events: Events,
   replication: Replication,
   uploads: Uploads,
+  space: Space,
 };
 
 export default function BucketSettings() {

@@ -126,21 +126,24 @@ function expirationKind({ days, date, markers }: Rule): string {
 }
 
 /** Edits a rule, and then shows its dry run before it can be saved. */
-function RuleDialog({
+export function RuleDialog({
   bucket,
   shown,
   stored,
+  prefix = "",
 }: {
   bucket: string;
   shown: StoredRules<Rule>;
   stored?: Rule;
+  /** The key prefix with which a new rule starts. */
+  prefix?: string;
 }) {
   const close = useCloseDialog();
   const {
     tags: storedTags,
     source,
     ...storedFields
-  }: Rule = stored ?? { ...EMPTY_FIELDS, tags: [] };
+  }: Rule = stored ?? { ...EMPTY_FIELDS, prefix, tags: [] };
   const [fields, bind] = useFields(storedFields);
   const [tags, setTags] = useState(storedTags);
   const [expiration, setExpiration] = useState(stored ? expirationKind(stored) : "days");

@@ -4,7 +4,16 @@
  * Its state is in the URL: `bucket` and `prefix` select the folder; `search`, `deep`, `deleted`
  * and `asOf` the view; `key`, `version` and `tab` the details panel.
  */
-import { FolderOpen, FolderPlus, FolderUp, Plug, SearchX, Settings, Upload } from "lucide-preact";
+import {
+  ChartPie,
+  FolderOpen,
+  FolderPlus,
+  FolderUp,
+  Plug,
+  SearchX,
+  Settings,
+  Upload,
+} from "lucide-preact";
 import { hasStatus } from "../../api/error";
 import { type Entry, listAsOf, listObjects, listWithDeleted } from "../../api/listing";
 import { folderOf, type FolderRef } from "../../api/objects";
@@ -68,6 +77,7 @@ export function Objects() {
 
 function FolderActions({ folder, historical }: { folder: FolderRef; historical: boolean }) {
   const { bucket } = folder;
+  const tabs = allowedTabs("bucket", folder).map(({ id }) => id);
   const connect = async () => {
     const { ConnectDialog } = await import("../bucket/connect");
     openDialog(<ConnectDialog bucket={bucket} />);
@@ -75,9 +85,15 @@ function FolderActions({ folder, historical }: { folder: FolderRef; historical: 
   return (
     <div class="row">
       <IconButton
+        icon={ChartPie}
+        label="Space by prefix"
+        hidden={!tabs.includes("space")}
+        href={href("bucket/space", { bucket, prefix: folder.prefix || undefined })}
+      />
+      <IconButton
         icon={Settings}
         label="Bucket settings"
-        hidden={allowedTabs("bucket", folder).length === 0}
+        hidden={tabs.every((id) => id === "space")}
         href={href("bucket", { bucket })}
       />
       <Button
