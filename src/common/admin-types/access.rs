@@ -74,11 +74,13 @@ pub struct LocationAccess {
 pub struct BucketAccessList {
     /// The permissions of anonymous callers, then those of users by name.
     pub entries: Vec<UserAccess>,
-    /// Whether there are more entries.
+    /// Whether there may be more entries.
     pub truncated: bool,
+    /// Whether ACLs can make single objects public. The entries do not include those.
+    pub has_acls: bool,
 }
 
-/// The permissions of one user on one location.
+/// The permissions of one user on some keys. A narrower entry overrides a wider one.
 #[derive(Debug, Default, Clone, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
@@ -88,6 +90,15 @@ pub struct UserAccess {
     /// The location and the permissions.
     #[serde(flatten)]
     pub access: LocationAccess,
+    /// A key, or a pattern with `*` and `?`, if the entry does not cover all keys with the prefix.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub pattern: Option<String>,
+    /// Those of `list`, `read`, `write` and `delete` that some of these keys lack.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub partial: Vec<String>,
+    /// Those that depend on the request, such as on its address or on the object's tags.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub conditional: Vec<String>,
 }
 
 /// A hypothetical request.

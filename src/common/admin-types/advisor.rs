@@ -131,7 +131,7 @@ checks! {
     SiteReplaced, "site-replaced", Critical,
         "Send the clients to the new primary. Run `sarsen standby status` for the next steps.";
     RequestsFailing, "requests-failing", Warning,
-        "Run `sarsen admin trace --errors` for the cause. `SlowDown` means overload or a rate limit.";
+        "Run `sarsen admin trace --errors` for the cause. `SlowDown` means overload.";
     QuotaReached, "quota-reached", Notice,
         "Delete objects or old versions, or raise the limit with `sarsen quota set`.";
     ObjectsDegraded, "objects-degraded", Warning,

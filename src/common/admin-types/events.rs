@@ -21,6 +21,18 @@ pub struct EventStatus {
     pub unreachable_nodes: Vec<String>,
 }
 
+/// The response of `events/bucket`.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase", default)]
+pub struct BucketEventStatus {
+    /// The `state` of each target as in `events/status`, or `denied` if the target does not allow
+    /// the bucket. The keys are the ARNs in the bucket's rules.
+    pub targets: BTreeMap<String, String>,
+    /// Whether some nodes did not respond.
+    pub is_incomplete: bool,
+}
+
 /// A target of audit records or log lines, on one node or summed over several.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]

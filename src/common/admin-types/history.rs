@@ -37,7 +37,7 @@ impl MetricsSample {
     /// The names of the rates, then those of the gauges. `ttfbMs` is the total time to first byte
     /// of the requests of one second. `driveReadMs` and `driveWriteMs` are sums of the mean
     /// latencies of `readingDrives` and `writingDrives` drives.
-    pub const NAMES: [&str; 20] = [
+    pub const NAMES: [&str; 21] = [
         "requests",
         "ttfbMs",
         "clientErrors",
@@ -48,6 +48,7 @@ impl MetricsSample {
         "peerReceivedBytes",
         "peerSentBytes",
         "notImplemented",
+        "rateLimited",
         "memoryBytes",
         "usedBytes",
         "totalBytes",

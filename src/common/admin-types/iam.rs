@@ -295,6 +295,9 @@ pub struct BucketDetails {
     pub replication: bool,
     /// Whether a lifecycle rule is enabled. Not in MinIO.
     pub lifecycle: bool,
+    /// Whether the caller may open any of the bucket's settings. Only for the console.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub has_settings: Option<bool>,
     /// What the bucket policy allows anonymous users, if anything. Not in MinIO.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub public: Option<PublicAccess>,

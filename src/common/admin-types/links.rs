@@ -18,6 +18,8 @@ pub struct CreateLinkRequest {
     pub expires_secs: u64,
     /// A note, which holders of the link can read.
     pub description: Option<String>,
+    /// Whether to fail if the object of the link does not exist.
+    pub must_exist: bool,
 }
 
 /// The response of `GET share-links/self`, which is signed with the credential of a link.
@@ -45,9 +47,29 @@ pub struct LinkInfo {
     pub owner: String,
     /// Whether the link and its owner are enabled.
     pub enabled: bool,
+    /// What a holder finds while it is enabled.
+    pub state: LinkState,
     /// The target and expiry.
     #[serde(flatten)]
     pub resource: SharedResource,
+}
+
+/// What the holder of a link finds.
+#[derive(Debug, Default, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
+pub enum LinkState {
+    /// The link works.
+    Working,
+    /// The object or version does not exist.
+    Missing,
+    /// The folder has no objects.
+    Empty,
+    /// The owner's policies or the bucket's no longer allow the access.
+    Denied,
+    /// The lookup failed or took too long, or the caller may not learn its result.
+    #[default]
+    Unknown,
 }
 
 /// The encrypted response of `POST share-links`.

@@ -57,9 +57,9 @@ pub use permit::{
 };
 pub use policy::spelling::{standardize_policy, standardize_policy_json};
 pub use policy::{
-    BUILT_IN, Caller, ConditionTrace, ConditionValues, Effect, Grantee, GranteeKind, Grants,
-    JWT_CLAIMS, MalformedPolicy, MinioPolicy, Mismatch, Network, Policy, RightsChange,
-    StatementTrace, Statements, Translation, built_in, deny_all_policy, end_grants,
+    Applies, BUILT_IN, Caller, ConditionTrace, ConditionValues, Effect, Grantee, GranteeKind,
+    Grants, JWT_CLAIMS, KeyPattern, MalformedPolicy, MinioPolicy, Mismatch, Network, Policy,
+    RightsChange, StatementTrace, Statements, Translation, built_in, deny_all_policy, end_grants,
     is_condition_key, may_name_grantee, normalize_policy, wildcard_match,
 };
 pub use session::{ISSUER_KEY, Session, SessionKey};

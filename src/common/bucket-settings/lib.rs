@@ -14,6 +14,7 @@
 //! assert_eq!(setting.render(), None);
 //! ```
 
+mod mistakes;
 mod setting;
 mod table;
 mod update;

@@ -10,6 +10,7 @@ use s3_types::{
 use serde_json::{Value, json};
 use types::{BucketName, ObjectLockConfig};
 
+use crate::mistakes;
 use crate::table::SettingKind;
 
 /// A valid value of one bucket setting. `None` and empty lists mean that it is not set.
@@ -77,8 +78,16 @@ impl SettingKind {
                 Setting::PublicAccessBlock(Some(s3_types::parse_public_access_block(body)?))
             }
             Self::Tags => Setting::Tags(s3_types::parse_tagging(body, TagTarget::Bucket)?),
-            Self::Cors => Setting::Cors(Some(s3_types::parse_cors(body)?)),
-            Self::Website => Setting::Website(Some(s3_types::parse_website(body)?)),
+            Self::Cors => {
+                let rules = s3_types::parse_cors(body)?;
+                let warning = mistakes::in_cors(&rules);
+                return Ok((Setting::Cors(Some(rules)), warning));
+            }
+            Self::Website => {
+                let website = s3_types::parse_website(body)?;
+                let warning = mistakes::in_website(&website);
+                return Ok((Setting::Website(Some(website)), warning));
+            }
             Self::Encryption => Setting::Encryption(Some(s3_types::parse_encryption(body)?)),
             Self::Quota => Setting::Quota(parse_quota(body)?),
             Self::Notification => {
@@ -88,6 +97,7 @@ impl SettingKind {
             }
             Self::Lifecycle => {
                 let (rules, warning) = s3_types::parse_lifecycle_with_warning(body)?;
+                let warning = warning.or_else(|| mistakes::in_lifecycle(&rules));
                 return Ok((Setting::Lifecycle(Some(rules)), warning));
             }
             Self::Replication => {

@@ -26,6 +26,8 @@ use crate::response::{AdminResponse, confidential_response, format_time, json_re
 const APPLIED_HEADER: &str = "x-minio-config-applied";
 /// Number of revisions listed if the request has no `count`.
 const DEFAULT_HISTORY_COUNT: usize = 10;
+/// Maximum number of buckets that a warning names.
+const NAMED_BUCKETS_MAX: usize = 20;
 
 impl Handler for routes::GetSettings {
     async fn handle(self, ctx: &AdminContext) -> Result<AdminResponse, S3Error> {
@@ -56,7 +58,7 @@ impl Handler for routes::ValidateSettings {
         let mut settings = old.clone();
         settings.set_all(&text).map_err(config_error)?;
         validate(&mut settings, &old, ctx)?;
-        check_tolerance(&settings, ctx)
+        check_confirmation(&settings, None, ctx)
     }
 }
 
@@ -245,7 +247,7 @@ async fn replace(ctx: &AdminContext, force: bool, new: Settings) -> Result<(), S
 
 /// Validates and commits a settings change. It is in effect on all nodes when this returns.
 ///
-/// `force` confirms a change that lowers the fault tolerance.
+/// `force` confirms a change that lowers the fault tolerance, or in the console stops uploads.
 async fn commit_settings(
     ctx: &AdminContext,
     force: bool,
@@ -255,8 +257,11 @@ async fn commit_settings(
     let mut settings = old.clone();
     change(&mut settings)?;
     validate(&mut settings, &old, ctx)?;
+    let stopped_uploads = describe_stopped_uploads(&settings, ctx);
     if !force {
-        check_tolerance(&settings, ctx)?;
+        // Other clients may have no means to confirm, and get a warning instead.
+        let unconfirmed = stopped_uploads.as_deref().filter(|_| ctx.is_console);
+        check_confirmation(&settings, unconfirmed, ctx)?;
     }
     if disables_root(&settings) && !disables_root(&old) {
         check_other_administrator(ctx).await?;
@@ -270,6 +275,7 @@ async fn commit_settings(
     };
     propose(SettingsChange::Set(revision), ctx).await?;
     ctx.set_header(APPLIED_HEADER, "true");
+    ctx.warn(stopped_uploads.as_deref());
     Ok(())
 }
 
@@ -302,14 +308,48 @@ fn check_size(settings: &Settings, level: FormatLevel) -> Result<(), S3Error> {
     Err(S3Error::new(ErrorCode::XMinioAdminConfigTooLarge, message))
 }
 
-/// Fails if new objects would survive fewer failures with validated settings.
-fn check_tolerance(settings: &Settings, ctx: &AdminContext) -> Result<(), S3Error> {
+/// Names the buckets whose default retention exceeds a changed maximum.
+fn describe_stopped_uploads(settings: &Settings, ctx: &AdminContext) -> Option<String> {
+    let config = ctx.admin.config.with_settings(settings).ok()?;
+    let guardrails = config.trust.guardrails;
+    let current = ctx.requester.guardrails().max_retention;
+    let max = guardrails
+        .max_retention
+        .filter(|max| Some(*max) != current)?;
+    let mut names = Vec::new();
+    for (name, bucket) in &ctx.state.buckets {
+        let lock = bucket.object_lock;
+        if lock.is_some_and(|lock| guardrails.check_default_retention(lock).is_err()) {
+            names.push(name.to_string());
+        }
+    }
+    let omitted = names.len().saturating_sub(NAMED_BUCKETS_MAX);
+    names.truncate(NAMED_BUCKETS_MAX);
+    names.extend((omitted > 0).then(|| format!("and {omitted} more")));
+    (!names.is_empty()).then(|| {
+        format!(
+            "With a maximum retention of {max}, uploads to these buckets fail until their default \
+             retention is shortened: {}.",
+            names.join(", ")
+        )
+    })
+}
+
+/// Fails if new objects would survive fewer failures with validated settings, or if the change has
+/// another `consequence` that needs a confirmation.
+fn check_confirmation(
+    settings: &Settings,
+    consequence: Option<&str>,
+    ctx: &AdminContext,
+) -> Result<(), S3Error> {
     let node = &ctx.admin.node;
     let config = ctx.admin.config.with_settings(settings).ok();
     let parity = config.map(|config| node.effective_parity(config.parity, Some(settings)));
-    let Some(loss) = parity.and_then(|parity| describe_loss(node, parity)) else {
+    let loss = parity.and_then(|parity| describe_loss(node, parity));
+    let loss = Vec::from_iter(loss.as_deref().into_iter().chain(consequence)).join(" ");
+    if loss.is_empty() {
         return Ok(());
-    };
+    }
     let message =
         format!("{loss} To confirm, make the change with `sarsen admin config` and --force.");
     Err(S3Error::new(ErrorCode::PreconditionFailed, message))

@@ -301,11 +301,17 @@ impl AdminContext {
         self.set_header(s3_types::REVISION, &self.state.revision(subject));
     }
 
-    /// Logs and reports a part of an accepted request that has no effect.
+    /// Logs and reports a part of an accepted request that has no effect, or an unexpected one.
     pub(crate) fn warn(&self, warning: Option<&str>) {
         if let Some(warning) = warning {
-            tracing::warn!(warning, "accepted a setting that has no effect");
-            self.set_header(s3_types::WARNING_HEADER, warning);
+            tracing::warn!(warning, "accepted a setting with a warning");
+            let earlier = self
+                .response_headers
+                .lock()
+                .remove(s3_types::WARNING_HEADER);
+            let earlier = earlier.as_ref().and_then(|value| value.to_str().ok());
+            let all = Vec::from_iter(earlier.into_iter().chain([warning]));
+            self.set_header(s3_types::WARNING_HEADER, &all.join(" "));
         }
     }
 

@@ -5,8 +5,8 @@ mod node_backlog;
 use std::time::Duration;
 
 use admin_types::events::{
-    EventList, EventStatus, LogTargetStatus, NodeBacklogReport, PurgeResult, RetryResult,
-    TargetStatus, UndeliveredEvent,
+    BucketEventStatus, EventList, EventStatus, LogTargetStatus, NodeBacklogReport, PurgeResult,
+    RetryResult, TargetStatus, UndeliveredEvent,
 };
 use admin_types::routes;
 use admin_types::routes::parameters::invalid_argument;
@@ -22,6 +22,7 @@ use crate::cluster::ClusterAdmin;
 use crate::cluster::calls::{NodeHandler, PEER_TIMEOUT};
 use crate::context::AdminContext;
 use crate::handler::Handler;
+use crate::handler::access::{Access, Caller};
 
 /// Time limit for a node to list, retry or purge its own queue. The action continues afterwards.
 const BACKLOG_TIMEOUT: Duration = Duration::from_secs(50);
@@ -77,6 +78,34 @@ impl NodeHandler for routes::GetEventStatus {
 
     async fn execute((): (), node: &LocalNode) -> Result<Self::Output, String> {
         Ok(node.event_targets().await)
+    }
+}
+
+impl Handler for routes::GetBucketEventStatus {
+    fn refine(&self, _: &Caller<'_>, access: &mut Access) {
+        access.set_bucket(&self.bucket);
+    }
+
+    /// Omits addresses, errors and backlogs, which concern the other users of a target too.
+    async fn handle(self, ctx: &AdminContext) -> Result<BucketEventStatus, S3Error> {
+        let bucket = ctx.state.buckets.get(&self.bucket);
+        let rules = bucket.ok_or(ErrorCode::NoSuchBucket)?.notification_rules();
+        if rules.is_empty() {
+            return Ok(BucketEventStatus::default());
+        }
+        let bucket = Some(self.bucket);
+        let status = routes::GetEventStatus { bucket }.handle(ctx).await?;
+        let queue_id = |arn: &str| TargetName::parse_arn(arn).map(|name| name.queue_id());
+        let states = rules.iter().map(|rule| {
+            let mut allowed = status.targets.iter();
+            let target = allowed.find(|target| queue_id(&target.arn) == queue_id(&rule.arn));
+            let state = target.map_or("denied", |target| target.state.as_str());
+            (rule.arn.clone(), state.to_owned())
+        });
+        Ok(BucketEventStatus {
+            targets: states.collect(),
+            is_incomplete: !status.unreachable_nodes.is_empty(),
+        })
     }
 }
 

@@ -88,7 +88,7 @@ impl ApiRequest {
 pub(crate) struct ApiClient {
     backend: Arc<dyn Backend>,
     caller: Caller,
-    extensions: Extensions,
+    pub(crate) extensions: Extensions,
     user_agent: Option<HeaderValue>,
     credentials: Option<Credentials>,
 }

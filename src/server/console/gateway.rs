@@ -28,7 +28,7 @@ const REQUEST_HEADERS: [&str; 7] = [
     "x-sarsen-if-",
 ];
 /// Name prefixes of the forwarded response headers.
-const RESPONSE_HEADERS: [&str; 11] = [
+const RESPONSE_HEADERS: [&str; 12] = [
     "accept-ranges",
     "connection",
     "content-",
@@ -39,6 +39,7 @@ const RESPONSE_HEADERS: [&str; 11] = [
     "x-amz-",
     "x-minio-",
     s3_types::REVISION,
+    s3_types::WARNING_HEADER,
     s3_types::WEBSITE_URL_HEADER,
 ];
 

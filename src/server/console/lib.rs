@@ -40,6 +40,7 @@ mod response;
 mod router;
 mod s3_port;
 mod session;
+mod website;
 
 pub use assets::AssetPack;
 pub use backend::{ApiSettings, Backend, CookieKey};

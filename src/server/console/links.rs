@@ -46,24 +46,42 @@ impl Link {
     }
 }
 
-/// Downloads a shared object. Other links open a page, which also explains errors to browsers.
+/// Downloads a shared object. Other links open a page.
 pub(crate) async fn open(ctx: &RequestContext<'_>, token: &str) -> Result<ConsoleResponse, Error> {
-    match Link::resolve(ctx, token).await {
+    let result = match Link::resolve(ctx, token).await {
         Ok(Link { client, resource }) if resource.target.kind == LinkKind::Object => {
             let target = resource.target;
-            gateway::download(
-                ctx,
-                &client,
-                target.bucket.as_str(),
-                target.key.as_str(),
-                target.version_id.as_deref(),
-            )
-            .await
+            let version = target.version_id.as_deref();
+            gateway::download(ctx, &client, &target.bucket, &target.key, version).await
         }
-        Err(error) if !accepts_html(&ctx.head.headers) => Err(error),
-        _ => Ok(redirect(&format!(
-            "../#/shared?token={}",
-            url_encode(token)
-        ))),
+        Ok(_) => Ok(redirect(&page_url("../", token))),
+        Err(error) => Err(error),
+    };
+    explain_failure(ctx, token, "../", result)
+}
+
+/// Sends a browser whose download has failed to the link's page, which explains the error.
+///
+/// `root` is the console's URL, relative to that of the request.
+pub(crate) fn explain_failure(
+    ctx: &RequestContext<'_>,
+    token: &str,
+    root: &str,
+    result: Result<ConsoleResponse, Error>,
+) -> Result<ConsoleResponse, Error> {
+    let status = match &result {
+        Ok(response) => response.status(),
+        Err(error) => error.status,
+    };
+    // A browser that resumes a download handles these itself.
+    let is_resumed = matches!(status.as_u16(), 412 | 416);
+    if status.as_u16() < 400 || is_resumed || !accepts_html(&ctx.head.headers) {
+        return result;
     }
+    let page = page_url(root, token);
+    Ok(redirect(&format!("{page}&failed={}", status.as_u16())))
+}
+
+fn page_url(root: &str, token: &str) -> String {
+    format!("{root}#/shared?token={}", url_encode(token))
 }

@@ -18,7 +18,7 @@ use crate::response::{
     ConsoleBody, ConsoleResponse, add_default_headers, bytes_response, json_response, redirect,
 };
 use crate::session::{self, Session};
-use crate::{archive, assets, gateway, manual, oidc};
+use crate::{archive, assets, gateway, manual, oidc, website};
 
 /// Proves that a request comes from the console's origin. Another origin would need a CORS
 /// preflight to set it, and the console grants none.
@@ -146,6 +146,10 @@ async fn route_api(
         (&Method::POST, "session") => session::sign_in(ctx, body).await,
         (&Method::DELETE, "session") => Ok(session::sign_out(ctx).await),
         (&Method::POST, "oidc") => oidc::start(ctx, body).await,
+        (&Method::GET, "website") => {
+            let client = ctx.client(Some(Session::from_request(ctx)?.credentials));
+            website::probe(ctx, &client).await
+        }
         _ => {
             let client = ctx.client(Some(Session::from_request(ctx)?.credentials));
             route_objects(ctx, client, route, body).await
@@ -162,10 +166,16 @@ async fn route_link(
         None if is_read(ctx) => links::open(ctx, route).await,
         None => Err(Error::not_found()),
         Some((token, route)) => {
-            let link = Link::resolve(ctx, token).await?;
+            let result = match Link::resolve(ctx, token).await {
+                Ok(link) if route == "info" && is_read(ctx) => {
+                    Ok(json_response(&json!(link.resource)))
+                }
+                Ok(link) => route_objects(ctx, link.client, route, body).await,
+                Err(error) => Err(error),
+            };
             match route {
-                "info" if is_read(ctx) => Ok(json_response(&json!(link.resource))),
-                _ => route_objects(ctx, link.client, route, body).await,
+                "download" | "zip" => links::explain_failure(ctx, token, "../../", result),
+                _ => result,
             }
         }
     }

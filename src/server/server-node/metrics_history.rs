@@ -11,8 +11,8 @@ use parking_lot::Mutex;
 pub(crate) type Values = [f64; MetricsSample::NAMES.len()];
 
 /// How many of the first values are counters. The others are gauges.
-const COUNTERS: usize = 10;
-/// Maximum number of samples, which take 168 bytes each.
+const COUNTERS: usize = 11;
+/// Maximum number of samples, which take 176 bytes each.
 const SAMPLES_MAX: usize = (MetricsSample::RETENTION_SECS / MetricsSample::INTERVAL_SECS) as usize;
 
 /// The values of the counters and gauges at one moment.

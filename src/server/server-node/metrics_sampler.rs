@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use admin_types::history::MetricsSample;
+use admission::Limit;
 use futures_util::future::BoxFuture;
 use prometheus::IntCounterVec;
 use prometheus::core::Collector;
@@ -68,6 +69,7 @@ impl MetricsReading {
             all.fold(0.0, |sum, metric| sum + metric.get_counter().get_value())
         };
         let sum = |value: fn(&DriveReading) -> u64| drives.iter().map(value).sum::<u64>() as f64;
+        let rejections = |limit| metrics.admission.rejection_count(limit);
         let process = ProcessStats::current();
         Self {
             taken_at: Instant::now(),
@@ -82,6 +84,7 @@ impl MetricsReading {
                 peers.received_bytes as f64,
                 peers.sent_bytes as f64,
                 metrics.not_implemented.load(Ordering::Relaxed) as f64,
+                (rejections(Limit::UserRate) + rejections(Limit::BucketRate)) as f64,
                 process.resident_bytes as f64,
                 sum(DriveReading::used_bytes),
                 sum(|drive| drive.total_bytes),

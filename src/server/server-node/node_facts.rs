@@ -152,7 +152,8 @@ impl LocalNode {
             NodeFacts {
                 version: release::VERSION.to_owned(),
                 recent_requests: recent("requests"),
-                recent_failures: recent("serverErrors").saturating_sub(recent("notImplemented")),
+                recent_failures: recent("serverErrors")
+                    .saturating_sub(recent("notImplemented") + recent("rateLimited")),
                 is_frozen,
                 lacks_read_quorum: health.weakest_set().read.is_none(),
                 write_error: write_error.map(|cause| cause.to_string()),

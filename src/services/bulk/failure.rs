@@ -5,6 +5,18 @@ use s3_client::Error;
 /// How often a key is tried before it may count as failed. Each attempt has retries of its own.
 const KEY_ATTEMPTS_MAX: u32 = 3;
 
+/// The reason of a job whose credential is no longer valid.
+const CREDENTIAL_ENDED: &str = "the session or access key that started this job is no longer \
+    valid, for example after a sign-out; resume the job to continue it";
+
+/// Returns whether every further request of the job would fail in the same way.
+fn has_credential_ended(error: &Error) -> bool {
+    matches!(
+        error.code(),
+        "ExpiredToken" | "InvalidAccessKeyId" | "InvalidTokenId"
+    )
+}
+
 /// Why a job cannot proceed.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Interruption {
@@ -43,7 +55,9 @@ impl From<Interruption> for KeyError {
 impl Interruption {
     /// Returns the reaction to a failed listing, which is never skipped.
     pub(crate) fn for_listing(error: &Error) -> Self {
-        if error.is_retryable() {
+        if has_credential_ended(error) {
+            Self::Stop(CREDENTIAL_ENDED.to_owned())
+        } else if error.is_retryable() {
             Self::Retry(error.to_string())
         } else {
             Self::Stop(error.to_string())
@@ -57,6 +71,7 @@ impl Interruption {
         let has_attempts_left = attempts < KEY_ATTEMPTS_MAX;
         match (error.status(), error.code()) {
             _ if error.is_object_locked() => None,
+            _ if has_credential_ended(error) => Some(Self::Stop(CREDENTIAL_ENDED.to_owned())),
             (_, "NoSuchBucket" | "InvalidBucketState") => Some(stop),
             (_, "SlowDown") => Some(retry),
             (Some(403 | 507), _) | (_, "XMinioAdminBucketQuotaExceeded") => {
@@ -87,6 +102,7 @@ mod tests {
                 "",
                 ["stop", "stop", "fail"],
             ),
+            (403, "InvalidTokenId", "", ["stop"; 3]),
             (400, "KeyTooLongError", "", ["fail"; 3]),
             (409, "InvalidBucketState", "", ["stop"; 3]),
             (500, "InternalError", "", ["retry", "fail", "fail"]),

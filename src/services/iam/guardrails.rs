@@ -45,7 +45,7 @@ impl Guardrails {
             Some(max) if exceeds_clock_skew(retention.until, max.end(now)) => {
                 Err(S3Error::invalid_request(format!(
                     "The retention exceeds this deployment's maximum of {max}. Choose an earlier \
-                     date, or ask an administrator to raise `limits max_retention`."
+                     date. The maximum is the setting `limits max_retention`."
                 )))
             }
             _ => Ok(()),
@@ -65,7 +65,7 @@ impl Guardrails {
             (Some(period), Some(max)) if !period.fits_in(max) => {
                 Err(S3Error::invalid_request(format!(
                     "The bucket's default retention of {period} exceeds this deployment's maximum \
-                     of {max}. Shorten it, or ask an administrator to raise `limits max_retention`."
+                     of {max}. Shorten it. The maximum is the setting `limits max_retention`."
                 )))
             }
             _ => Ok(()),
@@ -85,8 +85,8 @@ impl Guardrails {
     ) -> Result<(), S3Error> {
         let block = bucket.and_then(|bucket| bucket.public_access_block);
         let message = if self.blocks_public_access {
-            "The policy is public, and this deployment blocks public access. Restrict the policy, \
-             or ask an administrator to turn off `limits block_public_access`."
+            "The policy is public, and this deployment blocks public access with the setting \
+             `limits block_public_access`. Restrict the policy."
         } else if block.is_some_and(|block| block.block_public_policy) {
             "The policy is public, and the bucket's public access block has BlockPublicPolicy on. \
              Restrict the policy or change the block."
@@ -107,8 +107,8 @@ impl Guardrails {
     pub fn check_public_acl(self, bucket: Option<&Bucket>) -> Result<(), S3Error> {
         let block = bucket.and_then(|bucket| bucket.public_access_block);
         let message = if self.blocks_public_access {
-            "The ACL is public, and this deployment blocks public access. Omit the ACL, or ask an \
-             administrator to turn off `limits block_public_access`."
+            "The ACL is public, and this deployment blocks public access with the setting \
+             `limits block_public_access`. Omit the ACL."
         } else if block.is_some_and(|block| block.block_public_acls) {
             "The ACL is public, and the bucket's public access block has BlockPublicAcls on. Omit \
              the ACL."

@@ -56,9 +56,8 @@ impl CorsCommand {
                 if !is_xml(&document) {
                     document = cors_configuration(&parse_json(&document)?);
                 }
-                client
-                    .send(&request(Method::PUT).body(document).with_content_md5())
-                    .await?;
+                let put = request(Method::PUT).body(document).with_content_md5();
+                session.send_and_warn(&client, &put).await?;
                 (json!({}), "Set bucket CORS config successfully.".to_owned())
             }
             Self::Remove { .. } => {

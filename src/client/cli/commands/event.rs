@@ -2,8 +2,9 @@
 //!
 //! Rules are not validated here, so that those of other servers survive an edit.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
+use admin_types::routes::GetBucketEventStatus;
 use clap::{Args, Subcommand, ValueEnum};
 use http::Method;
 use s3_client::{ApiRequest, S3Client, child_text};
@@ -82,6 +83,9 @@ pub(crate) enum EventCommand {
         path: String,
         /// Only list the rules of this target.
         arn: Option<String>,
+        /// Also show whether each target is online.
+        #[arg(long)]
+        status: bool,
     },
     /// Remove the rules of a target, or all rules. With filter flags, remove only that rule.
     #[command(visible_alias = "rm")]
@@ -192,19 +196,23 @@ impl Rule {
             && BTreeSet::from_iter(&own.events) == BTreeSet::from_iter(&other.events)
     }
 
-    fn print(&self, session: &Session) -> Result<(), Error> {
+    fn print(&self, session: &Session, state: Option<&String>) -> Result<(), Error> {
         let filter = &self.filter;
         let mut line = format!("{}   {}   Filter: ", self.arn, filter.events.join(","));
         for (name, value) in [("prefix", &filter.prefix), ("suffix", &filter.suffix)] {
             line.extend(value.as_ref().map(|value| format!("{name}={value:?}")));
         }
-        let record = json!({
+        let mut record = json!({
             "id": self.id,
             "event": filter.events,
             "prefix": filter.prefix.as_deref().unwrap_or_default(),
             "suffix": filter.suffix.as_deref().unwrap_or_default(),
             "arn": self.arn,
         });
+        if let Some(state) = state {
+            line = format!("{line}   Target: {state}");
+            record["targetState"] = json!(state);
+        }
         session.output.print(record, line)
     }
 }
@@ -284,11 +292,20 @@ impl EventCommand {
         }
         let mut config = Configuration::fetch(&client, &remote.bucket).await?;
         match self {
-            Self::List { arn, .. } => {
+            Self::List { arn, status, .. } => {
+                let mut states = BTreeMap::new();
+                if status {
+                    let bucket = remote.bucket.clone();
+                    let found = client.call(GetBucketEventStatus { bucket }).await?;
+                    if found.is_incomplete {
+                        session.warn("some nodes did not respond, and may not reach a target");
+                    }
+                    states = found.targets;
+                }
                 let is_selected =
                     |rule: &&Rule| arn.as_ref().is_none_or(|arn| rule.has_target(arn));
                 let mut rules = config.rules.iter().filter(is_selected);
-                rules.try_for_each(|rule| rule.print(session))
+                rules.try_for_each(|rule| rule.print(session, states.get(&rule.arn)))
             }
             Self::Add {
                 arn,

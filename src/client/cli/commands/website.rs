@@ -119,10 +119,13 @@ impl WebsiteCommand {
         };
         let website = website.map_err(|error| Error::InvalidResponse(error.to_string()))?;
         let warn = |message: &str| Output::print_warning(&session.program, message);
+        session.warn(response.header(s3_types::WARNING_HEADER));
         let url = response.header(WEBSITE_URL_HEADER);
         match url {
             "off" => warn("this server does not serve websites: start it with --website-address"),
-            "none" => warn("the bucket's host name is reserved: ask an administrator for an alias"),
+            "none" => warn(
+                "the bucket's host name is reserved: it needs an entry in the setting `website aliases`",
+            ),
             _ => {}
         }
         if let Some(index) = &website.index_suffix

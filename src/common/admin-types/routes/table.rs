@@ -82,6 +82,9 @@ routes! { $
         /// Returns all policies, or those that refer to a bucket.
         ListPolicies { bucket: Option<Bucket> }
             = GET "list-canned-policies" AnyOf ["ListUserPolicies"], Empty => Json<ByName<Object>>;
+        /// Returns for each built-in policy whether a stored policy replaces it.
+        ListBuiltInPolicies = GET "built-in-policies" AnyOf ["ListUserPolicies"],
+            Empty => Json<ByName<bool>>;
         /// Returns a policy. With `v=2`, the response also has its name and dates.
         GetPolicy { name: Name, with_dates "v": Version2 }
             = GET "info-canned-policy" AnyOf ["GetPolicy"],
@@ -354,6 +357,10 @@ routes! { $
         GetEventStatus { bucket: Option<String> }: OnNodes
             = GET "events/status" AnyOf ["ServerInfo"],
             Empty => Json<events::EventStatus>, WithoutQuorum;
+        /// Returns the state of the targets that the rules of a bucket name.
+        GetBucketEventStatus { bucket: Bucket }
+            = GET "events/bucket" AnyOf ["s3:GetBucketNotification"],
+            Empty => Json<events::BucketEventStatus>;
         /// Lists up to 1,000 undelivered events of a target.
         ListEvents {
             arn: Unchecked, bucket: Verbatim, only_dead_letters "dead-letters": CautionFlag

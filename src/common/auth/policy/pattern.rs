@@ -2,6 +2,7 @@
 //! and tags").
 
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 use super::context::ConditionValues;
 use super::keys;
@@ -120,6 +121,51 @@ impl Pattern {
         let pieces = self.pieces.iter();
         let fixed = pieces.take_while(|piece| !matches!(piece, Piece::Any | Piece::One));
         fixed.map(|piece| self.literal(piece, context)).collect()
+    }
+
+    /// Returns the patterns for what may follow `start` in a matching string, with variables
+    /// expanded. Each is split before its first wildcard.
+    pub(super) fn remainders(
+        &self,
+        start: &str,
+        context: &ConditionValues,
+    ) -> Vec<(String, String)> {
+        // Each character, and whether it is a wildcard.
+        let mut symbols = Vec::new();
+        for piece in &self.pieces {
+            match piece {
+                Piece::Any if symbols.last() == Some(&('*', true)) => {}
+                Piece::Any => symbols.push(('*', true)),
+                Piece::One => symbols.push(('?', true)),
+                _ => match self.literal(piece, context) {
+                    Some(text) => symbols.extend(text.chars().map(|symbol| (symbol, false))),
+                    None => return Vec::new(),
+                },
+            }
+        }
+        let is_any = |at: usize| symbols.get(at) == Some(&('*', true));
+        let mut positions = BTreeSet::from([0]);
+        for next in start.chars() {
+            let accepts = |at: &usize| {
+                let symbol = symbols.get(*at);
+                symbol.is_some_and(|(symbol, is_wildcard)| *is_wildcard || *symbol == next)
+            };
+            // `*` may also match nothing.
+            positions = positions
+                .into_iter()
+                .flat_map(|at| [at, at + usize::from(is_any(at))])
+                .filter(accepts)
+                .map(|at| at + usize::from(!is_any(at)))
+                .collect();
+        }
+        let text = |part: &[(char, bool)]| String::from_iter(part.iter().map(|symbol| symbol.0));
+        let split = |at: usize| {
+            let remainder = symbols.get(at..).filter(|part| !part.is_empty())?;
+            let literal = remainder.iter().take_while(|symbol| !symbol.1);
+            let (prefix, rest) = remainder.split_at(literal.count());
+            Some((text(prefix), text(rest)))
+        };
+        positions.into_iter().filter_map(split).collect()
     }
 
     /// Returns whether the pattern is exactly `prefix` followed by `*`.

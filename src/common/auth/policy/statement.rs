@@ -70,7 +70,7 @@ impl<T> Element<T> {
     }
 
     /// Returns whether being named takes access away: in a Deny, or in an Allow's `Not` element.
-    fn denies_listed(&self, effect: Effect) -> bool {
+    pub(super) fn denies_listed(&self, effect: Effect) -> bool {
         (effect == Effect::Deny) != self.negated
     }
 

@@ -1,5 +1,6 @@
 //! Routes that describe the caller and simulate access decisions (`docs/internals/security.md`).
 
+mod bucket_users;
 mod caller;
 mod explain;
 mod hints;
@@ -68,7 +69,7 @@ impl Handler for routes::ListBucketAccess {
         if links::signing_link(ctx).is_some() {
             return Err(ErrorCode::AccessDenied.into());
         }
-        locations::list_for_bucket(&parse_bucket(&self.bucket)?, ctx).await
+        bucket_users::list(&parse_bucket(&self.bucket)?, ctx).await
     }
 }
 
@@ -190,7 +191,7 @@ fn simulate_other(name: Option<&str>, ctx: &AdminContext) -> Result<AccessSimula
 }
 
 /// Checks that the caller may learn the permissions of other users.
-fn authorize_other_users(ctx: &AdminContext) -> Result<(), S3Error> {
+pub(crate) fn authorize_other_users(ctx: &AdminContext) -> Result<(), S3Error> {
     ctx.authorize(Action::GetUser)?;
     ctx.authorize(Action::GetPolicy).map(drop)
 }
@@ -198,6 +199,15 @@ fn authorize_other_users(ctx: &AdminContext) -> Result<(), S3Error> {
 /// Returns whether the caller's policies allow a hypothetical request.
 pub(crate) fn is_caller_allowed(check: &AccessCheck, ctx: &AdminContext) -> Result<bool, S3Error> {
     evaluate(&mut simulate_caller(ctx), check, ctx)
+}
+
+/// Returns whether the policies of a service account allow a hypothetical request.
+pub(crate) fn is_key_allowed(
+    access_key: &str,
+    check: &AccessCheck,
+    ctx: &AdminContext,
+) -> Result<bool, S3Error> {
+    evaluate(&mut simulate_other(Some(access_key), ctx)?, check, ctx)
 }
 
 fn evaluate(

@@ -16,6 +16,25 @@ use crate::handler::access::{Access, Caller};
 use crate::iam::policies::{policy_json, policy_text};
 use crate::response::format_time;
 
+/// The actions that open a tab of a bucket's settings in the console, other than listing objects.
+const SETTINGS_ACTIONS: [Action; 15] = [
+    Action::GetBucketVersioning,
+    Action::GetBucketObjectLockConfiguration,
+    Action::GetBucketQuota,
+    Action::GetEncryptionConfiguration,
+    Action::GetBucketTagging,
+    Action::DeleteBucket,
+    Action::GetBucketPolicy,
+    Action::GetBucketPublicAccessBlock,
+    Action::GetBucketOwnershipControls,
+    Action::GetBucketCORS,
+    Action::GetBucketWebsite,
+    Action::GetLifecycleConfiguration,
+    Action::GetBucketNotification,
+    Action::GetReplicationConfiguration,
+    Action::ListBucketMultipartUploads,
+];
+
 impl Handler for routes::GetAccountInfo {
     fn refine(&self, _: &Caller<'_>, access: &mut Access) {
         // Also for service accounts and sessions: the response has no secret.
@@ -39,11 +58,14 @@ impl Handler for routes::GetAccountInfo {
                 || is_allowed(Action::GetObject, object());
             let write = is_allowed(Action::PutObject, object());
             (read || write).then(|| {
+                let may = |action| is_allowed(action, Resource::Bucket(name.clone()));
                 account_bucket(
                     &name,
                     bucket,
                     usage.get(&bucket.id()),
                     BucketAccess { read, write },
+                    ctx.is_console
+                        .then(|| SETTINGS_ACTIONS.into_iter().any(may)),
                     ctx.requester
                         .unrestricted_policy(&ctx.state, &name)
                         .and_then(|policy| public_access(&policy))
@@ -80,6 +102,7 @@ fn account_bucket(
     bucket: &Bucket,
     usage: Option<&BucketUsage>,
     access: BucketAccess,
+    has_settings: Option<bool>,
     public: Option<PublicAccess>,
 ) -> AccountBucket {
     AccountBucket {
@@ -97,6 +120,7 @@ fn account_bucket(
                 .lifecycle
                 .as_ref()
                 .is_some_and(|rules| rules.iter().any(|rule| rule.enabled)),
+            has_settings,
             public,
             quota: BucketQuota::from_limits(bucket.quota, bucket.object_quota),
         },

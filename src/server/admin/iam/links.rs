@@ -1,18 +1,24 @@
 //! Share links: expiring service accounts whose policy covers one object or prefix
 //! (`docs/internals/security.md`).
 
+use std::time::Duration;
+
 use admin_types::access::AccessCheck;
 use admin_types::access_keys::ServiceAccountAttributes;
 use admin_types::iam::SERVICE_ACCOUNT_LIFETIME_MS;
 use admin_types::links::{
-    CreatedLink, LINK_ACCOUNT_NAME, LinkInfo, LinkKind, LinkList, LinkTarget, SharedResource,
+    CreatedLink, LINK_ACCOUNT_NAME, LinkInfo, LinkKind, LinkList, LinkState, LinkTarget,
+    SharedResource,
 };
 use admin_types::routes;
 use admin_types::routes::parameters::invalid_argument;
 use auth::Action;
 use cluster_state::{Credential, ServiceAccount, link_policy};
+use futures_util::stream::{self, StreamExt};
 use s3_types::{ErrorCode, S3Error};
-use types::VersionId;
+use store::ListRequest;
+use tokio::time::timeout;
+use types::{ObjectKey, VersionId};
 
 use crate::context::AdminContext;
 use crate::handler::Handler;
@@ -22,6 +28,10 @@ use crate::response::format_time;
 
 /// Maximum number of unexpired links of one user.
 const USER_LINKS_MAX: usize = 500;
+/// Time limit for finding the states of the links in one response. The rest stay unknown.
+const LOOKUP_TIME_MAX: Duration = Duration::from_secs(3);
+/// The number of links whose states are looked up at once.
+const CONCURRENT_LOOKUPS: usize = 8;
 
 impl Handler for routes::RevokeLink {
     fn refine(&self, caller: &Caller<'_>, access: &mut Access) {
@@ -71,6 +81,7 @@ fn describe(key: &ServiceAccount, ctx: &AdminContext) -> Option<LinkInfo> {
         id: key.credential.access_key.clone(),
         owner: owner.to_owned(),
         enabled: key.enabled && user.is_none_or(|user| user.is_active()),
+        state: LinkState::Unknown,
         resource,
     })
 }
@@ -97,7 +108,75 @@ impl Handler for routes::ListLinks {
             ctx.requester.yield_if_busy().await;
             links.extend(describe(key, ctx));
         }
+        let lookups = stream::iter(0..links.len())
+            .map(|at| {
+                let link = links.get(at).cloned();
+                async move { Some((at, find_state(&link?, ctx).await?)) }
+            })
+            .buffer_unordered(CONCURRENT_LOOKUPS)
+            .take_until(tokio::time::sleep(LOOKUP_TIME_MAX));
+        let states: Vec<_> = lookups.boxed().collect().await;
+        for (at, state) in states.into_iter().flatten() {
+            if let Some(link) = links.get_mut(at) {
+                link.state = state;
+            }
+        }
         Ok(LinkList { links })
+    }
+}
+
+/// Returns what the holder of a link finds, unless the caller could not find that out otherwise.
+async fn find_state(link: &LinkInfo, ctx: &AdminContext) -> Option<LinkState> {
+    ctx.requester.yield_if_busy().await;
+    let may_explain = link.owner == ctx.parent_user() || access::authorize_other_users(ctx).is_ok();
+    if !link.enabled || !may_explain {
+        return None;
+    }
+    let target = &link.resource.target;
+    for check in required_access(target) {
+        if !access::is_key_allowed(&link.id, &check, ctx).ok()? {
+            return Some(LinkState::Denied);
+        }
+    }
+    check_access(target, ctx).ok()?;
+    look_up(target, ctx).await
+}
+
+/// Returns whether the object or folder of a link exists, or `None` if the lookup fails.
+async fn look_up(target: &LinkTarget, ctx: &AdminContext) -> Option<LinkState> {
+    let bucket = ctx.state.buckets.get(&target.bucket)?.id();
+    let store = &ctx.admin.node.store;
+    match target.kind {
+        LinkKind::Upload => Some(LinkState::Working),
+        LinkKind::Folder => {
+            let request = ListRequest {
+                bucket,
+                prefix: target.key.clone(),
+                after: None,
+                delimiter: None,
+                max_entries: 1,
+            };
+            let page = store.list(&request).await.ok()?;
+            Some(if page.entries.is_empty() && !page.truncated {
+                LinkState::Empty
+            } else {
+                LinkState::Working
+            })
+        }
+        LinkKind::Object => {
+            let key = ObjectKey::parse(&target.key).ok()?;
+            let version = target.version_id.as_deref().map(VersionId::parse);
+            let version = version.transpose().ok()?;
+            match store.find_metadata(bucket, &key, version).await {
+                Ok(_) => Some(LinkState::Working),
+                Err(
+                    store::Error::NoSuchKey
+                    | store::Error::NoSuchVersion
+                    | store::Error::DeleteMarker { .. },
+                ) => Some(LinkState::Missing),
+                Err(_) => None,
+            }
+        }
     }
 }
 
@@ -119,10 +198,17 @@ impl Handler for routes::CreateLink {
                 "The link must expire in between 15 minutes and {days} days."
             )));
         }
-        if routes::ListLinks::default().handle(ctx).await?.links.len() >= USER_LINKS_MAX {
+        let owned = service_accounts::owned_by(ctx.parent_user(), ctx).into_iter();
+        if owned.filter_map(|key| describe(key, ctx)).count() >= USER_LINKS_MAX {
             return Err(invalid_argument(format!(
                 "A user can have at most {USER_LINKS_MAX} share links. Revoke some first."
             )));
+        }
+        let found = timeout(LOOKUP_TIME_MAX, look_up(&request.target, ctx)).await;
+        let found = found.ok().flatten().unwrap_or_default();
+        if request.must_exist && found == LinkState::Missing {
+            let message = "The object does not exist, so a link to it would not work.";
+            return Err(S3Error::new(ErrorCode::NoSuchKey, message));
         }
         let credential = Credential::random().map_err(|_| ErrorCode::InternalError)?;
         let token = format!("{}{}", credential.access_key, credential.secret_key);
@@ -142,7 +228,8 @@ impl Handler for routes::CreateLink {
             .service_accounts
             .get(&key.credential.access_key);
         let link = stored.and_then(|key| describe(key, ctx));
-        let link = link.ok_or(ErrorCode::OperationAborted)?;
+        let mut link = link.ok_or(ErrorCode::OperationAborted)?;
+        link.state = found;
         Ok(CreatedLink { link, token })
     }
 }
@@ -166,8 +253,8 @@ fn normalize_target(target: &mut LinkTarget) -> Result<(), S3Error> {
     Ok(())
 }
 
-/// Rejects a link that would not work. Each use of a link is authorized again.
-fn check_access(target: &LinkTarget, ctx: &AdminContext) -> Result<(), S3Error> {
+/// Returns the requests that the holder of a link sends.
+fn required_access(target: &LinkTarget) -> Vec<AccessCheck> {
     let key = &target.key;
     let any_key = &format!("{}*", target.key);
     let required = match (target.kind, &target.version_id) {
@@ -180,13 +267,18 @@ fn check_access(target: &LinkTarget, ctx: &AdminContext) -> Result<(), S3Error> 
         "s3:VersionId".to_owned(),
         Vec::from_iter(target.version_id.clone()),
     );
-    for (action, key) in required {
-        let check = AccessCheck {
-            action: action.as_str().to_owned(),
-            bucket: Some(target.bucket.clone()),
-            key: Some(key.clone()),
-            context: [version.clone()].into(),
-        };
+    let to_check = |(action, key): (Action, &String)| AccessCheck {
+        action: action.as_str().to_owned(),
+        bucket: Some(target.bucket.clone()),
+        key: Some(key.clone()),
+        context: [version.clone()].into(),
+    };
+    required.into_iter().map(to_check).collect()
+}
+
+/// Rejects a link that the caller's policies do not allow. Each use of a link is authorized again.
+fn check_access(target: &LinkTarget, ctx: &AdminContext) -> Result<(), S3Error> {
+    for check in required_access(target) {
         if !access::is_caller_allowed(&check, ctx)? {
             let message = format!(
                 "The link needs {}, which you are not allowed there.",

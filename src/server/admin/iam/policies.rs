@@ -100,6 +100,18 @@ impl Handler for routes::ListPolicies {
     }
 }
 
+impl Handler for routes::ListBuiltInPolicies {
+    async fn handle(self, ctx: &AdminContext) -> Result<BTreeMap<String, bool>, S3Error> {
+        let stored = &ctx.state.identities.policies;
+        let names = BUILT_IN.iter().map(|(name, _)| (*name).to_owned());
+        let with_flag = |name: String| {
+            let is_replaced = stored.contains_key(&name);
+            (name, is_replaced)
+        };
+        Ok(names.map(with_flag).collect())
+    }
+}
+
 /// Returns the names of all policies, or of those that refer to `bucket`.
 pub(crate) fn names<'a>(bucket: Option<&BucketName>, ctx: &'a AdminContext) -> BTreeSet<&'a str> {
     let stored = ctx.state.identities.policies.keys().map(String::as_str);

@@ -6,7 +6,7 @@ use s3_types::{ErrorCode, S3Error};
 
 use crate::context::AdminContext;
 use crate::handler::Handler;
-use crate::iam::users::check_credential;
+use crate::iam::users::check_user_credential;
 
 impl Handler for routes::RotateRoot {
     /// Replaces root's secret key, and optionally its access key.
@@ -21,10 +21,14 @@ impl Handler for routes::RotateRoot {
             access_key: name.unwrap_or_else(|| old.access_key.clone()),
             secret_key: new.secret_key,
         };
-        check_credential(&credential)?;
+        check_user_credential(&credential)?;
         if credential.access_key.contains('/') {
             // Such an access key could not be configured through the environment.
-            return Err(ErrorCode::XMinioAdminInvalidAccessKey.into());
+            let message = "The user name of root must not contain a slash.";
+            return Err(S3Error::new(
+                ErrorCode::XMinioAdminInvalidAccessKey,
+                message,
+            ));
         }
         let set = Command::SetRoot {
             credential,

@@ -54,6 +54,14 @@ pub(crate) fn check_credential(credential: &Credential) -> Result<(), S3Error> {
     }
 }
 
+/// Like [`check_credential`], for root or a user, whose keys are a user name and a password.
+pub(crate) fn check_user_credential(credential: &Credential) -> Result<(), S3Error> {
+    check_credential(credential).map_err(|error| {
+        let message = error.message.replace("access key", "user name");
+        S3Error::new(error.code, message.replace("secret key", "password"))
+    })
+}
+
 impl Handler for routes::AddUser {
     fn refine(&self, caller: &Caller<'_>, access: &mut Access) {
         access.is_self_service = caller.is_user(&self.access_key);
@@ -69,7 +77,7 @@ impl Handler for routes::AddUser {
             access_key: name,
             secret_key: new.secret_key,
         };
-        check_credential(&credential)?;
+        check_user_credential(&credential)?;
         let user = PolicyTarget::User(credential.access_key.clone());
         let requested = split_names(&new.policy);
         if !requested.is_empty() {

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 
 use admin_types::access::{
     AccessCheck, AccessCheckRequest, ExplainRequest, Explanation, LocationAccess, StatementOutcome,
+    UserAccess,
 };
 use admin_types::routes::{
     CheckAccess, DescribeCaller, ExplainAccess, ListBucketAccess, ValidatePolicy,
@@ -16,6 +17,7 @@ use crate::location::RemotePath;
 use crate::session::Session;
 
 const TRUNCATED_NOTE: &str = "Further entries are omitted.";
+const ACL_NOTE: &str = "ACLs are enabled: objects with the ACL public-read are public too.";
 
 /// Arguments of `admin whoami`.
 #[derive(Args)]
@@ -189,8 +191,9 @@ async fn list(session: &Session, path: &RemotePath) -> Result<(), Error> {
     let mut lines = vec![format!("{:20} ACCESS", "USER")];
     for entry in &list.entries {
         let user = entry.user.as_deref().unwrap_or("(anonymous)");
-        lines.push(format!("{user:20} {}", describe_location(&entry.access)));
+        lines.push(format!("{user:20} {}", describe_entry(entry)));
     }
+    lines.extend(list.has_acls.then(|| ACL_NOTE.to_owned()));
     lines.extend(list.truncated.then(|| TRUNCATED_NOTE.to_owned()));
     session.output.print(json, lines.join("\n"))
 }
@@ -229,13 +232,40 @@ fn describe_explanation(explanation: Explanation) -> String {
     lines.join("\n")
 }
 
-fn describe_location(access: &LocationAccess) -> String {
-    let all = [
+fn permissions(access: &LocationAccess) -> [(bool, &'static str); 4] {
+    [
         (access.list, "list"),
         (access.read, "read"),
         (access.write, "write"),
         (access.delete, "delete"),
-    ];
+    ]
+}
+
+fn describe_entry(entry: &UserAccess) -> String {
+    let describe = |(is_allowed, name): (bool, &str)| {
+        let is_in = |names: &[String]| names.iter().any(|other| other == name);
+        match (is_in(&entry.conditional), is_in(&entry.partial)) {
+            (true, _) => Some(format!("{name} under conditions")),
+            (false, true) => Some(format!("{name} with exceptions")),
+            (false, false) => is_allowed.then(|| name.to_owned()),
+        }
+    };
+    let access = &entry.access;
+    let mut allowed = Vec::from_iter(permissions(access).into_iter().filter_map(describe));
+    if allowed.is_empty() {
+        allowed.push("no access".to_owned());
+    }
+    let keys = entry.pattern.as_ref().unwrap_or(&access.prefix);
+    format!(
+        "{}/{} ({})",
+        access.bucket,
+        keys.escape_debug(),
+        allowed.join(", ")
+    )
+}
+
+fn describe_location(access: &LocationAccess) -> String {
+    let all = permissions(access);
     let allowed = Vec::from_iter(
         all.iter()
             .filter_map(|(allowed, name)| allowed.then_some(*name)),

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use admin_types::links::{CreateLinkRequest, LinkInfo, LinkKind, LinkList, LinkTarget};
+use admin_types::links::{CreateLinkRequest, LinkInfo, LinkKind, LinkList, LinkState, LinkTarget};
 use admin_types::routes::{CreateLink, ListLinks, RevokeLink};
 use clap::{Args, Subcommand};
 use http::{HeaderValue, Method};
@@ -136,6 +136,7 @@ impl CreateArgs {
             },
             expires_secs: self.expire.as_secs(),
             description: self.description,
+            must_exist: true,
         };
         let created = client.call_with(CreateLink, &body).await?;
         let url = format!("{}/s/{}", base.trim_end_matches('/'), created.token);
@@ -156,7 +157,14 @@ fn describe(link: &LinkInfo) -> String {
         LinkKind::Upload => "upload",
     };
     let path = format!("{}/{}", target.bucket, target.key);
-    let status = if link.enabled { "" } else { "  (disabled)" };
+    let status = match link.state {
+        _ if !link.enabled => "  (disabled)",
+        LinkState::Working => "",
+        LinkState::Missing => "  (the object does not exist)",
+        LinkState::Empty => "  (the folder is empty)",
+        LinkState::Denied => "  (access is denied)",
+        LinkState::Unknown => "  (not checked)",
+    };
     format!(
         "{}  {kind}  {}  by {}  until {expiry}{status}",
         link.id,

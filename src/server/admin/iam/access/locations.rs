@@ -5,23 +5,23 @@
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
-use admin_types::access::{BucketAccessList, LocationAccess, UserAccess};
+use admin_types::access::LocationAccess;
 use admin_types::routes::parameters::parse_bucket;
 use auth::Action;
 use iam::{AccessSimulator, PolicySource};
-use s3_types::{ErrorCode, S3Error};
+use s3_types::S3Error;
 use types::BucketName;
 
-use super::{SimulatedRequest, authorize_other_users, simulate_caller, simulate_other};
+use super::{SimulatedRequest, simulate_caller, simulate_other};
 use crate::context::AdminContext;
 
 /// Maximum number of locations in a response.
-const LOCATIONS_MAX: usize = 1000;
+pub(super) const LOCATIONS_MAX: usize = 1000;
 /// Maximum number of prefixes that are tested for one user and bucket.
-const CANDIDATES_MAX: usize = 100;
+pub(super) const CANDIDATES_MAX: usize = 100;
 /// How long the search for the caller's locations may take. It grows with buckets times prefixes.
 const SEARCH_TIME_MAX: Duration = Duration::from_secs(3);
-const ACTIONS: [Action; 4] = [
+pub(super) const ACTIONS: [Action; 4] = [
     Action::ListBucket,
     Action::GetObject,
     Action::PutObject,
@@ -48,32 +48,6 @@ pub(super) async fn list_for_caller(
         }
     }
     Ok((all, false))
-}
-
-/// Returns the locations of anonymous callers and of all local and LDAP users in one bucket.
-pub(super) async fn list_for_bucket(
-    bucket: &BucketName,
-    ctx: &AdminContext,
-) -> Result<BucketAccessList, S3Error> {
-    authorize_other_users(ctx)?;
-    if !ctx.state.buckets.contains_key(bucket.as_str()) {
-        return Err(ErrorCode::NoSuchBucket.into());
-    }
-    let mut list = BucketAccessList::default();
-    let mut users = vec![None];
-    users.extend(ctx.state.identities.users.keys().map(Some));
-    for user in users {
-        let mut simulator = simulate_other(user.map(String::as_str), ctx)?;
-        for access in find(&mut simulator, bucket, &[], ctx).await {
-            if list.entries.len() == LOCATIONS_MAX {
-                list.truncated = true;
-                return Ok(list);
-            }
-            let user = user.cloned();
-            list.entries.push(UserAccess { user, access });
-        }
-    }
-    Ok(list)
 }
 
 /// Returns the accessible prefixes of a bucket, omitting those with the same permissions as the
