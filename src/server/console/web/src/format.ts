@@ -1,4 +1,5 @@
 /** Formatting of numbers, dates, untrusted names and shell commands. */
+import { nameFields } from "./remedies";
 
 const BYTE_UNITS = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
 const DURATION_UNITS = [
@@ -67,9 +68,9 @@ export function command(...words: (string | false | undefined)[]): string {
   return ["sarsen", ...words.filter((word) => typeof word === "string").map(shellQuote)].join(" ");
 }
 
-/** Capitalizes a message from the server and ends it with a full stop. */
+/** Turns a message from the server into a sentence that names the console's controls. */
 export function formatSentence(text: string): string {
-  return text
+  return nameFields(text)
     .trim()
     .replace(/^[a-z](?=[a-z]* )/, (letter) => letter.toUpperCase())
     .replace(/[^.!?]$/, "$&.");

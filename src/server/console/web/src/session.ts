@@ -1,7 +1,7 @@
 /** The signed-in user, and hints about what that user may do. */
 import { type Signal, signal } from "@preact/signals";
 import { admin, requestJson, sessionEvents } from "./api/client";
-import { ignoreStatus } from "./api/error";
+import { ignoreStatus, reader } from "./api/error";
 import { folderOf } from "./api/objects";
 import type { CallerInfo } from "./api/schema";
 import { closeAllDialogs } from "./ui";
@@ -35,6 +35,7 @@ export async function loadSession(signal?: AbortSignal): Promise<void> {
     requestJson<ConsoleConfig>("GET", "api/config", { signal }),
     admin("GET", "whoami", { signal }).catch(ignoreStatus(401)),
   ]);
+  reader.role = may("admin:AttachUserOrGroupPolicy") ? "administrator" : "user";
 }
 
 export async function signIn(credentials: {

@@ -1,4 +1,5 @@
 /** Requests to the gateway. The session cookie authenticates them; the page holds no keys. */
+import { signal as createSignal } from "@preact/signals";
 import { encodeQuery, type QueryParameters } from "../router";
 import { REVISION_HEADER, type Stored } from "./change";
 import { ApiError } from "./error";
@@ -18,6 +19,15 @@ const BARE_ERRORS: Record<number, [string, string]> = {
 
 /** Dispatches `expired` when the server rejects the session. */
 export const sessionEvents = new EventTarget();
+
+const WARNING_HEADER = "x-sarsen-warning";
+
+/** What the server last reported about a change that it accepted, but that may not work. */
+export const serverWarning = createSignal("");
+addEventListener("hashchange", () => (serverWarning.value = ""));
+
+/** The bucket that was last found not to exist, until a read of it succeeds. */
+export const missingBucket = createSignal<string | undefined>(undefined);
 
 export interface RequestOptions {
   query?: QueryParameters;
@@ -71,6 +81,7 @@ export async function request(
     signal,
   }).catch((error) => Promise.reject(signal?.aborted ? error : networkError()));
   if (!response.ok) throw responseError(response.status, await response.text());
+  serverWarning.value = response.headers.get(WARNING_HEADER) ?? serverWarning.peek();
   return response;
 }
 
@@ -216,11 +227,20 @@ export async function s3(method: string, options: S3Request = {}): Promise<S3Res
   // A long copy or completion sends status 200 early, and reports a failure in the body.
   const status = xhr.status === 200 && xml?.localName === "Error" ? 500 : xhr.status;
   if (status >= 300) {
-    const error = responseError(status, xhr.responseText, xml);
+    // The response to a HEAD request has no body.
+    const error =
+      xhr.getResponseHeader("x-minio-error-code") === "SlowDown"
+        ? new ApiError(status, "SlowDown", "A rate limit or another limit on requests is reached.")
+        : responseError(status, xhr.responseText, xml);
+    if (method === "GET" && error.code === "NoSuchBucket") missingBucket.value = bucket;
     error.header = (name) => xhr.getResponseHeader(name);
     error.attempt = { action, bucket, key: key ?? query?.prefix?.toString() };
     throw error;
   }
+  if (bucket === missingBucket.peek()) missingBucket.value = undefined;
+  // A corrected setting is saved without a warning.
+  if (method === "PUT" && key === undefined)
+    serverWarning.value = xhr.getResponseHeader(WARNING_HEADER) ?? "";
   const lines = [...xhr.getAllResponseHeaders().matchAll(/^(.+?): (.*)$/gm)];
   const headers = Object.fromEntries(lines.map((match) => match.slice(1)));
   return { text: xhr.responseText, xml, headers, header: (name) => xhr.getResponseHeader(name) };

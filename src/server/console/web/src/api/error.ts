@@ -40,7 +40,6 @@ export function errorMessage(error: unknown): string {
 }
 
 const REMEDIES: Record<string, string> = {
-  AccessDenied: "Ask an administrator for access.",
   BucketAlreadyExists: "Choose another name.",
   BucketAlreadyOwnedByYou: "Choose another name, or open the existing bucket.",
   BucketNotEmpty: "Delete all its objects and versions first.",
@@ -52,11 +51,25 @@ const REMEDIES: Record<string, string> = {
   SlowDown: "Wait a moment, then retry.",
 };
 
+/** Who reads the errors. The session sets it; the recipient of a link has none. */
+export const reader = { role: "recipient" as "recipient" | "user" | "administrator" };
+
+const DENIAL_REMEDIES = {
+  recipient: "The link does not allow this. Ask its sender.",
+  user: "Ask an administrator for access.",
+  administrator: "",
+};
+
 /** Returns the next step for errors whose message gives only the cause. */
 export function suggestRemedy(error: ApiError): string {
   if (error.status === 413) return "If a proxy is in use, raise its request size limit to 20 MiB.";
   if (error.message.includes("protected by object lock"))
     return "The version's Lock tab shows its retention and legal hold.";
+  // Other denials name a setting that no grant overrides.
+  if (error.code === "AccessDenied" && /^access denied/i.test(error.message))
+    return DENIAL_REMEDIES[reader.role];
+  if (error.code === "SlowDown" && /`(user|bucket)_rate`/.test(error.message))
+    return "This is a rate limit, not a fault of the cluster. Wait a moment, then retry.";
   return (
     REMEDIES[error.code] ?? (error.transient ? "If this persists, check the cluster's health." : "")
   );

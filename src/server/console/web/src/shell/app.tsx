@@ -1,4 +1,6 @@
 import { useEffect } from "preact/hooks";
+import { serverWarning } from "../api/client";
+import { visible } from "../format";
 import { manualUrl } from "../manual";
 import { href, route } from "../router";
 import { SharedPage } from "../screens/links/shared";
@@ -41,6 +43,10 @@ function SessionGate() {
   );
 }
 
+function reveal(element: HTMLElement | null): void {
+  element?.scrollIntoView({ block: "nearest" });
+}
+
 function Console({ user }: { user: string }) {
   const [name = ""] = route.value.path;
   usePaletteShortcut();
@@ -70,6 +76,17 @@ function Console({ user }: { user: string }) {
               "Tell an administrator."
             )}
           </Notice>
+        )}
+        {serverWarning.value && (
+          <div role="alert" ref={reveal}>
+            <Notice
+              tone="warning"
+              title="Saved with a warning"
+              actions={<Button onClick={() => (serverWarning.value = "")}>Hide warning</Button>}
+            >
+              {visible(serverWarning.value)}
+            </Notice>
+          </div>
         )}
         <main key={name} tabIndex={-1}>
           <Screen name={name} />

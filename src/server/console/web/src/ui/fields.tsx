@@ -25,6 +25,8 @@ interface TextProps extends FieldProps {
 }
 
 interface InputProps extends TextProps {
+  /** What is wrong with the value. It replaces the hint, and prevents the submission. */
+  problem?: string;
   type?: string;
   pattern?: string;
   list?: string;
@@ -58,11 +60,13 @@ function Field({
   );
 }
 
-export function TextField({ label, hint, onChange, type = "text", ...rest }: InputProps) {
+export function TextField({ label, hint, problem, onChange, type = "text", ...rest }: InputProps) {
   return (
-    <Field label={label} hint={hint}>
+    <Field label={label} hint={problem ?? hint}>
       {(ids) => (
         <input
+          ref={(input) => input?.setCustomValidity(problem ?? "")}
+          aria-invalid={problem ? true : undefined}
           type={type as "text"}
           autoComplete="off"
           autoCapitalize="off"

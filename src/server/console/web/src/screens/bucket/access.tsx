@@ -16,13 +16,13 @@ import {
   Select,
   Status,
   Table,
-  TextField,
   confirmAction,
   openDialog,
   useQuery,
 } from "../../ui";
 import { useFields } from "../common/fields";
 import { capitalize } from "../common/layout";
+import { KeyField } from "../common/patterns";
 import { type Policy, S3_ARN, formatPolicy, parsePolicy } from "../policy/document";
 import { fetchBucketPolicy, saveBucketPolicy } from "./api";
 import { setPolicyCommand } from "./policy";
@@ -108,7 +108,7 @@ function PublicRules({ bucket, policy }: { bucket: string; policy: Stored<Policy
       </div>
       {isBlocked && (
         <Notice tone="warning">
-          An administrator has blocked public access to all buckets. Public rules grant nothing to
+          This deployment has blocked public access to all buckets. Public rules grant nothing to
           anonymous callers.
         </Notice>
       )}
@@ -160,7 +160,7 @@ function PublicPrefixDialog({ bucket, policy }: { bucket: string; policy: Stored
         addPublicPrefix(current, bucket, prefix, level),
       )}
     >
-      <TextField
+      <KeyField
         label="Prefix"
         hint="Such as assets/. Leave empty for the whole bucket."
         {...bind("prefix")}
@@ -184,18 +184,29 @@ function AccessList({ bucket }: { bucket: string }) {
   );
   const permissionColumns = (["list", "read", "write", "delete"] as const).map((name) => ({
     header: capitalize(name),
-    cell: (entry: UserAccess) =>
-      entry[name] ? <Status tone="ok">Yes</Status> : <span class="muted">No</span>,
+    cell: (entry: UserAccess) => {
+      if (entry.conditional?.includes(name)) return <Status tone="info">Conditional</Status>;
+      if (entry.partial?.includes(name)) return <Status tone="info">Partly</Status>;
+      return entry[name] ? <Status tone="ok">Yes</Status> : <span class="muted">No</span>;
+    },
   }));
   return (
     <>
       <div class="intro">
         <h2>Who has access</h2>
-        <p class="muted">Root and OIDC users are not listed. Select a user to see why.</p>
+        <p class="muted">
+          A narrower row overrides a wider one. Root, OIDC users and share links are not listed.
+          Select a user to see why.
+        </p>
       </div>
       <Async query={query}>
-        {({ entries, truncated }) => (
+        {({ entries, truncated, hasAcls }) => (
           <>
+            {hasAcls && (
+              <Notice tone="info">
+                ACLs are enabled, so anyone can also read the objects that have a public ACL.
+              </Notice>
+            )}
             {truncated && (
               <Notice tone="warning">
                 This list is incomplete. Use Explain access to check a particular user.
@@ -204,19 +215,19 @@ function AccessList({ bucket }: { bucket: string }) {
             <Table
               label="Users with access"
               rows={entries}
-              rowKey={(entry) => `${entry.user}/${entry.prefix}`}
+              rowKey={(entry) => JSON.stringify([entry.user, entry.prefix, entry.pattern])}
               empty={<Empty title="No user has access" />}
               columns={[
                 {
                   header: "User",
-                  cell: ({ user, prefix }) =>
+                  cell: ({ user, prefix, pattern }) =>
                     user ? (
                       <a
                         href={href("identity/explain", {
                           user,
                           action: "s3:GetObject",
                           bucket,
-                          key: prefix,
+                          key: pattern ?? prefix,
                         })}
                       >
                         {visible(user)}
@@ -226,8 +237,11 @@ function AccessList({ bucket }: { bucket: string }) {
                     ),
                 },
                 {
-                  header: "Prefix",
-                  cell: (entry) => visible(entry.prefix) || <span class="muted">Whole bucket</span>,
+                  header: "Keys",
+                  cell: (entry) =>
+                    visible(entry.pattern ?? entry.prefix) || (
+                      <span class="muted">Whole bucket</span>
+                    ),
                 },
                 ...permissionColumns,
               ]}

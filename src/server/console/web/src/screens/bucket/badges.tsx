@@ -1,5 +1,6 @@
+import { signal as createSignal } from "@preact/signals";
 import { admin } from "../../api/client";
-import type { BucketDetails } from "../../api/schema";
+import type { AccountBucket, BucketDetails } from "../../api/schema";
 import { Badge, Status, useQuery } from "../../ui";
 
 /** The settings that determine who can read a bucket's objects, and what happens to them. */
@@ -21,8 +22,30 @@ export function BucketBadges({ details }: { details?: BucketDetails }) {
   );
 }
 
+const buckets = createSignal<AccountBucket[]>([]);
+
+/** Returns what `HeaderBadges` has loaded, for hiding the controls that a bucket's state rules out. */
+export function detailsOf(bucket: string): BucketDetails | undefined {
+  return buckets.value.find(({ name }) => name === bucket)?.details;
+}
+
+/** Returns whether a bucket is known to have no earlier versions or delete markers. */
+export function wasNeverVersioned(bucket: string): boolean {
+  const details = detailsOf(bucket);
+  return details !== undefined && !details.versioning && !details.versioningSuspended;
+}
+
 /** The badges for a page header, if the user has access to the whole bucket. */
 export function HeaderBadges({ bucket }: { bucket: string }) {
-  const { data } = useQuery((signal) => admin("GET", "accountinfo", { signal }), [bucket]);
-  return <BucketBadges details={data?.Buckets.find(({ name }) => name === bucket)?.details} />;
+  useQuery(
+    async (signal) => {
+      try {
+        buckets.value = (await admin("GET", "accountinfo", { signal })).Buckets;
+      } catch {
+        if (!signal.aborted) buckets.value = [];
+      }
+    },
+    [bucket],
+  );
+  return <BucketBadges details={detailsOf(bucket)} />;
 }

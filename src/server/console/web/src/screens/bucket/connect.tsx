@@ -5,6 +5,7 @@ import { config, s3Endpoint } from "../../session";
 import { CodeBlock, FormDialog, Select, TextField, openDialog } from "../../ui";
 import { option, withInput } from "../common/commands";
 import { useFields } from "../common/fields";
+import { KeyField } from "../common/patterns";
 import { SecretDialog } from "../common/secrets";
 import { Segmented } from "../common/segmented";
 import { createKey } from "../identity/api";
@@ -57,7 +58,7 @@ export function ConnectDialog({ bucket }: { bucket: string }) {
         <Select label="Access" options={ACCESS_LEVELS} {...bind("level")} />
         <ExpiryField {...bind("expiry")} />
       </div>
-      <TextField label="Prefix" hint="Leave empty for the whole bucket." {...bind("prefix")} />
+      <KeyField label="Prefix" hint="Leave empty for the whole bucket." {...bind("prefix")} />
     </FormDialog>
   );
 }

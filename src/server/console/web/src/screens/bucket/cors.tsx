@@ -6,6 +6,7 @@ import { Async, Button, Checkbox, Form, TextField, useDraft, useQuery } from "..
 import { withInput } from "../common/commands";
 import { toggle } from "../common/fields";
 import { Intro, Panel } from "../common/layout";
+import { originProblem } from "../common/patterns";
 import { saveSetting, settingReader } from "./api";
 
 const METHODS = ["GET", "HEAD", "PUT", "POST", "DELETE"];
@@ -131,6 +132,7 @@ function RulesForm({ bucket, stored }: { bucket: string; stored: Stored<Rule[]> 
               label="Allowed origins"
               hint="Such as https://example.org or https://*.example.org."
               required
+              problem={originProblem(rule.origins)}
               {...bind("origins")}
             />
             <div class="field-columns" role="group" aria-label="Allowed methods">

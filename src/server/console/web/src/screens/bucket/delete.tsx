@@ -4,7 +4,7 @@ import { ApiError, s3 } from "../../api/client";
 import { ALIAS, command } from "../../format";
 import { href } from "../../router";
 import { Async, Checkbox, Notice, TextField } from "../../ui";
-import { DeletionList, deleteUpTo, useContents } from "../bulk/deletion";
+import { DeletionList, deleteUpTo, mayDeleteVersions, useContents } from "../bulk/deletion";
 import { JobDialog, type RunJobs } from "../bulk/job-dialog";
 
 interface Props {
@@ -55,12 +55,16 @@ export function DeleteDialog({ bucket, shown, read }: Props) {
       command={command("rb", force && "--force", `${ALIAS}/${bucket}`)}
       onSubmit={remove}
     >
-      <Checkbox
-        label="Also delete all objects and versions"
-        hint="Otherwise the bucket must be empty."
-        checked={force}
-        onChange={setForce}
-      />
+      {force || mayDeleteVersions({ bucket }) ? (
+        <Checkbox
+          label="Also delete all objects and versions"
+          hint="Otherwise the bucket must be empty."
+          checked={force}
+          onChange={setForce}
+        />
+      ) : (
+        <p>The bucket must be empty.</p>
+      )}
       {force && (
         <>
           <Async query={contents}>{(data) => <DeletionList contents={data} />}</Async>

@@ -1,5 +1,6 @@
 import { Bell, Plus, Trash2 } from "lucide-preact";
 import { useState } from "preact/hooks";
+import { admin } from "../../api/client";
 import { fetchEventStatus } from "../../api/events";
 import { childText, children, escapeXml, xmlRecord } from "../../api/xml";
 import { ALIAS, command, visible } from "../../format";
@@ -11,7 +12,10 @@ import {
   Empty,
   FormDialog,
   IconButton,
+  Notice,
   Select,
+  Status,
+  type Tone,
   Table,
   TextField,
   confirmAction,
@@ -21,6 +25,7 @@ import {
 import { option } from "../common/commands";
 import { toggle } from "../common/fields";
 import { Intro } from "../common/layout";
+import { KeyField } from "../common/patterns";
 import { ruleList, type StoredRule, type StoredRules } from "./api";
 
 /** The groups of events, with their names in `event add --event`. */
@@ -30,6 +35,28 @@ const GROUPS = [
   { event: "s3:ObjectAccessed:*", flag: "get", label: "Reads" },
   { event: "s3:Replication:*", flag: "replica", label: "Failed replication" },
 ];
+
+const REFRESH_MS = 10_000;
+
+/** The tone, label and consequence of each state of a target. */
+const STATES: Record<string, [Tone, string, string?] | undefined> = {
+  online: ["ok", "Online"],
+  offline: ["danger", "Offline", "Events wait until it responds."],
+  invalid: ["danger", "Invalid", "Its settings need correcting."],
+  missing: ["warning", "Missing", "It is not configured."],
+  disabled: ["neutral", "Disabled", "Delivery is paused."],
+  denied: ["danger", "Denied", "It accepts no events of this bucket."],
+};
+
+function TargetState({ state = "" }: { state?: string }) {
+  const [tone, label, consequence] = STATES[state] ?? (["neutral", "Unknown", ""] as const);
+  return (
+    <>
+      <Status tone={tone}>{label}</Status>
+      {consequence && <div class="small muted">{consequence}</div>}
+    </>
+  );
+}
 
 interface Rule extends StoredRule {
   id: string;
@@ -100,6 +127,13 @@ function ruleCommand(verb: "add" | "rm", bucket: string, rule: Rule) {
 
 export function Events({ bucket }: { bucket: string }) {
   const query = useQuery((signal) => fetchRules(bucket, signal), [bucket]);
+  const status = useQuery(
+    (signal) => admin("GET", "events/bucket", { query: { bucket }, signal }),
+    [bucket],
+    { refreshMs: REFRESH_MS },
+  );
+  // An earlier state is no evidence once the request fails.
+  const states = status.error ? undefined : status.data?.targets;
   const remove = (shown: StoredRules<Rule>, rule: Rule) =>
     confirmAction({
       title: "Remove this rule?",
@@ -124,6 +158,9 @@ export function Events({ bucket }: { bucket: string }) {
           Add rule
         </Button>
       </Intro>
+      {status.data?.isIncomplete && (
+        <Notice tone="warning">Some nodes did not respond, and may not reach the targets.</Notice>
+      )}
       <Async query={query}>
         {(shown) => (
           <Table
@@ -133,6 +170,7 @@ export function Events({ bucket }: { bucket: string }) {
             empty={<Empty icon={Bell} title="No event rules" />}
             columns={[
               { header: "Target", cell: (rule) => rule.arn },
+              { header: "State", cell: (rule) => <TargetState state={states?.[rule.arn]} /> },
               {
                 header: "Events",
                 cell: (rule) => rule.events.map((it) => findGroup(it)?.label ?? it).join(", "),
@@ -218,7 +256,7 @@ function RuleDialog({ bucket, shown }: { bucket: string; shown: StoredRules<Rule
         ))}
       </div>
       <div class="field-columns">
-        <TextField label="Key prefix" {...bind("prefix")} />
+        <KeyField label="Key prefix" hasWildcards {...bind("prefix")} />
         <TextField label="Key suffix" {...bind("suffix")} />
       </div>
     </FormDialog>

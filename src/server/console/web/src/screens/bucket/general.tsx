@@ -1,5 +1,6 @@
 import { useState } from "preact/hooks";
 import { describeFields, type Guard, type Stored } from "../../api/change";
+import { missingBucket } from "../../api/client";
 import { parseVersioning, type Versioning } from "../../api/versioning";
 import { childText, children, escapeXml, otherChildren } from "../../api/xml";
 import { ALIAS, command, visible } from "../../format";
@@ -25,6 +26,7 @@ import { Panel } from "../common/layout";
 import { TagsForm } from "../common/tags-form";
 import { listMasterKeys } from "../settings/kms";
 import { saveSetting, settingReader } from "./api";
+import { detailsOf } from "./badges";
 import { DeleteDialog } from "./delete";
 import { ObjectLockPanel } from "./object-lock";
 import { BucketQuota } from "./quota";
@@ -97,7 +99,7 @@ export function General({ bucket }: { bucket: string }) {
       </Panel>
       <Panel
         title="Delete bucket"
-        hidden={!may("s3:DeleteBucket", { bucket })}
+        hidden={!may("s3:DeleteBucket", { bucket }) || missingBucket.value === bucket}
         description="Permanently removes the bucket and its settings."
       >
         <div>
@@ -149,6 +151,9 @@ function VersioningStatus(props: VersioningProps) {
   const { status } = shown.value;
   const isEnabled = status === "Enabled";
   const [verb, next] = isEnabled ? ["Suspend", "Suspended"] : ["Enable", "Enabled"];
+  const details = detailsOf(bucket);
+  const neededBy =
+    isEnabled && (details?.locking ? "Object lock" : details?.replication && "Replication");
   const change = () =>
     confirmAction({
       title: `${verb} versioning?`,
@@ -163,7 +168,11 @@ function VersioningStatus(props: VersioningProps) {
   return (
     <div class="intro">
       <Status tone={isEnabled ? "ok" : "neutral"}>{status || "Off"}</Status>
-      <Button hidden={!may("s3:PutBucketVersioning", { bucket })} onClick={change}>
+      {neededBy && <p class="muted">{neededBy} requires it, so it cannot be suspended.</p>}
+      <Button
+        hidden={Boolean(neededBy) || !may("s3:PutBucketVersioning", { bucket })}
+        onClick={change}
+      >
         {verb} versioning
       </Button>
     </div>
@@ -182,7 +191,7 @@ function Exclusions({ bucket, shown }: VersioningProps) {
           : "Versions are kept of all keys."}
       </p>
       <Button
-        hidden={!may("s3:PutBucketVersioning", { bucket })}
+        hidden={detailsOf(bucket)?.locking || !may("s3:PutBucketVersioning", { bucket })}
         onClick={() => openDialog(<ExclusionsDialog bucket={bucket} shown={shown} />)}
       >
         Edit exclusions

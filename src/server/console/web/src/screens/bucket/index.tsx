@@ -1,4 +1,5 @@
 import { FolderOpen, Plug } from "lucide-preact";
+import { missingBucket } from "../../api/client";
 import { visible } from "../../format";
 import { href, route } from "../../router";
 import { may } from "../../session";
@@ -36,7 +37,7 @@ export default function BucketSettings() {
     return (
       <Empty title="No bucket selected" action={<Button href={href("")}>Show buckets</Button>} />
     );
-  const actions = (
+  const actions = missingBucket.value !== bucket && (
     <>
       <HeaderBadges bucket={bucket} />
       <Button icon={FolderOpen} href={href("objects", { bucket })}>

@@ -27,6 +27,7 @@ import {
 import { option } from "../common/commands";
 import { useFields } from "../common/fields";
 import { EnabledStatus, Intro } from "../common/layout";
+import { KeyField } from "../common/patterns";
 import type { StoredRules } from "./api";
 import {
   EMPTY_FIELDS,
@@ -192,7 +193,7 @@ export function RuleDialog({
         >
           <TextField label="Name" required maxLength={255} {...bind("id")} />
           <h3>Applies to</h3>
-          <TextField label="Key prefix" placeholder="All keys" {...bind("prefix")} />
+          <KeyField label="Key prefix" placeholder="All keys" {...bind("prefix")} />
           <div class="field-columns">
             <TextField label="Larger than (bytes)" {...count} min={0} {...bind("largerThan")} />
             <TextField label="Smaller than (bytes)" {...count} {...bind("smallerThan")} />

@@ -7,7 +7,7 @@ import {
   type RetentionRule,
 } from "../../api/lock";
 import { ALIAS, command, plural } from "../../format";
-import { may } from "../../session";
+import { may, session } from "../../session";
 import { Async, Button, FormDialog, Notice, openDialog, Status, useQuery } from "../../ui";
 import { Panel } from "../common/layout";
 import {
@@ -28,7 +28,14 @@ export function ObjectLockPanel({ bucket }: { bucket: string }) {
       <Async query={query}>
         {(shown) => (
           <div class="intro">
-            <Status tone={shown.value ? "ok" : "neutral"}>{describe(shown.value)}</Status>
+            {exceedsMaximum(shown.value) ? (
+              <Status tone="danger">
+                {describe(shown.value)}. Uploads fail, because this deployment allows at most{" "}
+                {session.value?.maxRetention}.
+              </Status>
+            ) : (
+              <Status tone={shown.value ? "ok" : "neutral"}>{describe(shown.value)}</Status>
+            )}
             <Button
               hidden={!may("s3:PutBucketObjectLockConfiguration", { bucket })}
               onClick={() => openDialog(<LockDialog bucket={bucket} shown={shown} />)}
@@ -40,6 +47,15 @@ export function ObjectLockPanel({ bucket }: { bucket: string }) {
       </Async>
     </Panel>
   );
+}
+
+/** Returns whether a default retention can be longer than the deployment's maximum. */
+function exceedsMaximum(rule?: RetentionRule): boolean {
+  const maximum = session.value?.maxRetention;
+  if (!maximum || !rule?.mode) return false;
+  const [count, limit] = [Number(rule.count), parseInt(maximum, 10)];
+  if (maximum.endsWith("y")) return count > (rule.unit === "Years" ? limit : limit * 365);
+  return (rule.unit === "Years" ? count * 365 + Math.ceil(count / 4) : count) > limit;
 }
 
 function describe(rule?: RetentionRule): string {

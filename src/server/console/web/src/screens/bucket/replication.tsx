@@ -32,6 +32,7 @@ import {
 import { option } from "../common/commands";
 import { toggle, useFields } from "../common/fields";
 import { EnabledStatus, Intro } from "../common/layout";
+import { KeyField } from "../common/patterns";
 import type { StoredRules } from "./api";
 import {
   type Connection,
@@ -54,6 +55,8 @@ import {
 import { RuleButtons } from "./rule-buttons";
 
 const REFRESH_MS = 3000;
+/** A rule is behind if its oldest queued change has this age. */
+const LAG_WARNING_SECS = 900;
 const MIB = 1 << 20;
 
 const describeTarget = (target?: BucketTarget) =>
@@ -84,7 +87,7 @@ export function Replication({ bucket }: { bucket: string }) {
       <Async query={query}>
         {({ shown, targets, stats, scans }) => (
           <>
-            <RuleTable bucket={bucket} shown={shown} targets={targets} />
+            <RuleTable bucket={bucket} shown={shown} targets={targets} stats={stats} />
             {targets.map((target) => (
               <TargetCard
                 key={target.arn}
@@ -141,10 +144,12 @@ function RuleTable({
   bucket,
   shown,
   targets,
+  stats,
 }: {
   bucket: string;
   shown: StoredRules<Rule>;
   targets: BucketTarget[];
+  stats: Record<string, TargetStats | undefined>;
 }) {
   const targetOf = (rule: Rule) => targets.find((target) => target.arn === rule.arn);
   const edit = (rule: Rule) =>
@@ -176,7 +181,12 @@ function RuleTable({
       empty={<Empty icon={Copy} title="No replication rules" />}
       columns={[
         { header: "Name", cell: (rule) => visible(rule.id) },
-        { header: "Status", cell: (rule) => <EnabledStatus enabled={rule.enabled} /> },
+        {
+          header: "Status",
+          cell: (rule) => (
+            <RuleStatus rule={rule} target={targetOf(rule)} stats={stats[rule.arn]} />
+          ),
+        },
         { header: "Priority", cell: (rule) => rule.priority, optional: true },
         { header: "Applies to", cell: describeFilter, optional: true },
         {
@@ -193,6 +203,37 @@ function RuleTable({
         },
       ]}
     />
+  );
+}
+
+/** Shows whether a rule works. `target` is missing for a user who may read only the counters. */
+function RuleStatus({
+  rule,
+  target,
+  stats,
+}: {
+  rule: Rule;
+  target?: BucketTarget;
+  stats?: TargetStats;
+}) {
+  if (!rule.enabled) return <EnabledStatus enabled={false} />;
+  if (!stats) return <Status tone="neutral">No status yet</Status>;
+  const { lastError, deadLetterCount, pendingReplicationCount: queued, lagSeconds } = stats;
+  const isFailing = Boolean(lastError) || deadLetterCount > 0 || target?.isOnline === false;
+  const hasMissed = target && (target.failedVersions > 0 || target.missedDeletions);
+  if (!isFailing && !hasMissed && lagSeconds < LAG_WARNING_SECS) return <EnabledStatus enabled />;
+  return (
+    <>
+      <Status tone={isFailing ? "danger" : "warning"}>
+        {isFailing ? "Failing" : hasMissed ? "Incomplete" : "Behind"}
+      </Status>
+      {!target && (
+        <div class="small muted">
+          {formatCount(queued)} queued, {formatCount(deadLetterCount)} failed.{" "}
+          {visible(lastError ?? "")}
+        </div>
+      )}
+    </>
   );
 }
 
@@ -488,7 +529,7 @@ function RuleDialog(props: {
         {...bind("kmsKey")}
       />
       <h3>Applies to</h3>
-      <TextField label="Key prefix" placeholder="All keys" {...bind("prefix")} />
+      <KeyField label="Key prefix" placeholder="All keys" {...bind("prefix")} />
       <PairsEditor noun="tag" pairs={tags} onChange={setTags} />
       <div class="stack" role="group" aria-label="Also replicate">
         <h3>Also replicate</h3>

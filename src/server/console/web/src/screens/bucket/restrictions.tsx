@@ -23,10 +23,13 @@ const OWNERSHIPS = [
 
 const LABELS = Object.fromEntries(BLOCK_SETTINGS.map(({ name, label }) => [name, label]));
 
-const fetchBlock = settingReader("publicAccessBlock", "s3:GetBucketPublicAccessBlock", (response) =>
-  Object.fromEntries(
-    BLOCK_SETTINGS.map(({ name }) => [name, childText(response?.xml, name) === "true"]),
-  ),
+export const fetchBlock = settingReader(
+  "publicAccessBlock",
+  "s3:GetBucketPublicAccessBlock",
+  (response) =>
+    Object.fromEntries(
+      BLOCK_SETTINGS.map(({ name }) => [name, childText(response?.xml, name) === "true"]),
+    ),
 );
 
 const fetchOwnership = settingReader(

@@ -1,8 +1,9 @@
 import { describeFields, editFields, type Guard, REVISION_HEADER } from "../../api/change";
-import { s3 } from "../../api/client";
+import { requestJson, s3 } from "../../api/client";
 import { hasStatus } from "../../api/error";
 import { childText, children, xmlRecord } from "../../api/xml";
-import { ALIAS, command } from "../../format";
+import { ALIAS, command, visible } from "../../format";
+import { href } from "../../router";
 import { may, session } from "../../session";
 import {
   Async,
@@ -17,9 +18,12 @@ import {
 } from "../../ui";
 import { withInput } from "../common/commands";
 import { Intro, Panel } from "../common/layout";
+import { KeyField } from "../common/patterns";
+import type { Policy } from "../policy/document";
 import { loadPolicy, policyChange } from "./access";
 import { saveSetting } from "./api";
-import { addPublicPrefix, listPublicRules } from "./public-rules";
+import { addPublicPrefix } from "./public-rules";
+import { fetchBlock } from "./restrictions";
 
 /** Holds the site's URL, `off` without a listener, or `none` if its host name is reserved. */
 const URL_HEADER = "x-sarsen-website-url";
@@ -80,6 +84,7 @@ async function loadWebsite(bucket: string, signal?: AbortSignal) {
 }
 
 type Stored = Awaited<ReturnType<typeof loadWebsite>>;
+type StoredPolicy = Awaited<ReturnType<typeof loadPolicy>>;
 
 export function Website({ bucket }: { bucket: string }) {
   return (
@@ -89,9 +94,7 @@ export function Website({ bucket }: { bucket: string }) {
         {(stored) => (
           <>
             <Address {...stored} />
-            {may("s3:GetBucketPolicy", { bucket }) && stored.value.mode === "serve" && (
-              <PublicAccessOffer bucket={bucket} />
-            )}
+            {stored.value.mode === "serve" && <Readiness bucket={bucket} site={stored.value} />}
             <WebsiteForm bucket={bucket} stored={stored} />
           </>
         )}
@@ -104,13 +107,13 @@ function Address({ url, value }: Stored) {
   if (url === "off")
     return (
       <Notice tone="warning" title="This server does not serve websites">
-        An administrator must start it with <span class="mono">--website-address</span>.
+        It must be started with <span class="mono">--website-address</span>.
       </Notice>
     );
   if (url === "none")
     return (
       <Notice tone="warning" title="This bucket's host name is reserved">
-        Ask an administrator to add a website alias for it.
+        It needs an alias in the deployment's website settings.
       </Notice>
     );
   if (!url || value.mode === "off") return null;
@@ -123,34 +126,84 @@ function Address({ url, value }: Stored) {
   );
 }
 
-function PublicAccessOffer({ bucket }: { bucket: string }) {
-  const { data: policy } = useQuery((signal) => loadPolicy(bucket, signal), [bucket]);
-  if (session.value?.blocksPublicAccess)
-    return (
-      <Notice tone="warning">An administrator has blocked public access to all buckets.</Notice>
-    );
-  if (!policy || listPublicRules(policy.value).length > 0) return null;
+/** The HTTP status that a visitor gets for each document. */
+type Statuses = Partial<Record<"index" | "error", number>>;
+
+/** Reports the documents that the server has failed to read as a visitor. */
+function Readiness({ bucket, site }: { bucket: string; site: Configuration }) {
+  const query = useQuery(
+    (signal) => requestJson<Statuses>("GET", "api/website", { query: { bucket }, signal }),
+    [bucket],
+  );
+  const render = (statuses: Statuses) =>
+    (["index", "error"] as const).map((name) => {
+      const status = statuses[name] ?? 200;
+      // One cause usually denies both documents.
+      if (status < 400 || (name === "error" && status === 403 && statuses.index === 403))
+        return null;
+      const title = `Visitors cannot read the ${name} document ${visible(site[name])}`;
+      return status === 403 ? (
+        <Denial key={name} bucket={bucket} title={title} />
+      ) : (
+        <Notice key={name} tone="warning" title={title}>
+          {status === 404 ? "No object has this key." : `They get the status ${status}.`}
+        </Notice>
+      );
+    });
+  return <Async query={query}>{render}</Async>;
+}
+
+/** Names the likely cause of a denial, and offers a public rule if that can help. */
+function Denial({ bucket, title }: { bucket: string; title: string }) {
+  const { data } = useQuery(
+    (signal) =>
+      Promise.all([
+        may("s3:GetBucketPolicy", { bucket }) ? loadPolicy(bucket, signal) : undefined,
+        may("s3:GetBucketPublicAccessBlock", { bucket }) ? fetchBlock(bucket, signal) : undefined,
+      ]),
+    [bucket],
+  );
+  const [policy, block] = data ?? [];
+  let cause = "The bucket policy or a public access block does not allow it.";
+  let mayHelp = false;
+  if (session.value?.blocksPublicAccess) {
+    cause = "This deployment has blocked public access to all buckets.";
+  } else if (block?.value.RestrictPublicBuckets) {
+    cause = "The bucket's public access block denies anonymous requests.";
+  } else {
+    if (block) cause = "The bucket policy does not allow it.";
+    mayHelp = !block?.value.BlockPublicPolicy;
+  }
+  return (
+    <Notice
+      tone="warning"
+      title={title}
+      actions={policy && mayHelp && <PublicReadsButton bucket={bucket} policy={policy} />}
+    >
+      They get 403 Forbidden. {cause} <a href={href("bucket/access", { bucket })}>Review access</a>
+    </Notice>
+  );
+}
+
+const allowReads = (policy: Policy, bucket: string) =>
+  addPublicPrefix(policy, bucket, "", "download");
+
+function PublicReadsButton({ bucket, policy }: { bucket: string; policy: StoredPolicy }) {
   const allow = () =>
     confirmAction({
       title: "Make this bucket public?",
       message: `Anyone can then download every object in ${bucket}, also through the S3 API. They cannot list or change objects.`,
       submitLabel: "Make public",
       success: "Public access added",
-      ...policyChange(bucket, policy, (current) =>
-        addPublicPrefix(current, bucket, "", "download"),
-      ),
+      ...policyChange(bucket, policy, (current) => allowReads(current, bucket)),
     });
+  // If the policy has that rule already, another statement denies the request.
+  const hasRule =
+    allowReads(policy.value, bucket).Statement.length === policy.value.Statement.length;
   return (
-    <Notice
-      tone="warning"
-      actions={
-        <Button hidden={!may("s3:PutBucketPolicy", { bucket })} onClick={allow}>
-          Allow public reads
-        </Button>
-      }
-    >
-      The bucket policy does not let visitors read any object.
-    </Notice>
+    <Button hidden={hasRule || !may("s3:PutBucketPolicy", { bucket })} onClick={allow}>
+      Allow public reads
+    </Button>
   );
 }
 
@@ -209,7 +262,7 @@ function WebsiteForm({ bucket, stored }: { bucket: string; stored: Stored }) {
               required
               {...bind("index")}
             />
-            <TextField
+            <KeyField
               label="Error document"
               hint="Optional, such as 404.html."
               {...bind("error")}

@@ -4,6 +4,7 @@ import { admin } from "../../api/client";
 import type { BulkRequest, DeleteMode } from "../../api/schema";
 import { withRetries } from "../../concurrency";
 import { formatBytes, formatDate, plural, visible } from "../../format";
+import { may, type Scope } from "../../session";
 import { type Query, Table, useQuery } from "../../ui";
 import "./bulk.css";
 
@@ -21,6 +22,11 @@ export interface Contents {
   keys: string[];
   /** Whether `keys` has only the first objects. */
   isPartial: boolean;
+}
+
+/** Returns whether to offer the deletion of all versions. */
+export function mayDeleteVersions(scope: Scope): boolean {
+  return may("s3:ListBucketVersions", scope) && may("s3:DeleteObjectVersion", scope);
 }
 
 /** Lists the first page of the objects that deleting a selection would remove now. */

@@ -2,6 +2,9 @@ import type { Finding } from "../../api/schema";
 import { controlService } from "../../api/service";
 import { formatSentence, plural } from "../../format";
 import { manualUrl } from "../../manual";
+import { allowedTabs } from "../../navigation";
+import { screenOf } from "../../remedies";
+import { href } from "../../router";
 import { may } from "../../session";
 import { Button, Notice, runAction } from "../../ui";
 import "./findings.css";
@@ -16,6 +19,17 @@ export function isFreeze(finding: Finding): boolean {
 
 export function unfreeze(): Promise<void> {
   return runAction(() => controlService("unfreeze"), "S3 requests resumed");
+}
+
+function ScreenLink({ path = "" }: { path?: string }) {
+  const [section = "", id] = path.split("/");
+  const tab = allowedTabs(section).find((it) => it.id === id);
+  return tab ? (
+    <>
+      <a href={href(path)}>Open {tab.label}</a>
+      {" · "}
+    </>
+  ) : null;
 }
 
 /** Shows the advisor's findings by check. Notices, and the end of a long list, are collapsed. */
@@ -48,6 +62,7 @@ export function Findings({ findings }: { findings: Finding[] }) {
         {first.remedy.split("`").map((part, index) => (index % 2 ? <code>{part}</code> : part))}
       </p>
       <p class="small">
+        <ScreenLink path={screenOf(first.remedy)} />
         <a href={manualUrl(first.manual)} target="_blank">
           Read more in the manual
         </a>

@@ -13,11 +13,11 @@ import {
   FormDialog,
   Stat,
   Status,
-  TextField,
   runAction,
 } from "../../ui";
 import { option } from "../common/commands";
 import { BucketField, useFields } from "../common/fields";
+import { KeyField } from "../common/patterns";
 import { capitalize } from "../common/layout";
 
 const POLL_INTERVAL_MS = 500;
@@ -123,7 +123,7 @@ export function HealDialog() {
       onSubmit={start}
     >
       <BucketField placeholder="All buckets" {...bind("bucket")} />
-      <TextField label="Prefix" disabled={!bucket} {...bind("prefix")} />
+      <KeyField label="Prefix" disabled={!bucket} {...bind("prefix")} />
       <Checkbox
         label="Deep scan"
         hint="Reads every shard to detect bit rot. Much slower."

@@ -3,7 +3,7 @@ import { describeFields } from "../../api/change";
 import { admin, adminStored } from "../../api/client";
 import type { LayoutPlan, LayoutSummary } from "../../api/schema";
 import { ALIAS, command, formatBytes, formatSentence, plural, visible } from "../../format";
-import { Checkbox, FormDialog, Notice, Table, TextField, openDialog } from "../../ui";
+import { Checkbox, Dialog, FormDialog, Notice, Table, TextField, openDialog } from "../../ui";
 import { PasswordDialog } from "../common/secrets";
 
 const TARGETS_HINT = "Nodes as host:port, or drives as URLs or paths, separated by spaces.";
@@ -134,6 +134,14 @@ export function PlanDialog(initial: { drain?: string; undrain?: string }) {
     const shown = await read();
     const plan = shown.value;
     const force = plan.lowersTolerance;
+    // Roles and labels can change without a move.
+    const hasEdits = [drain, undrain, labels].some((text) => text.trim());
+    if (plan.moves === 0 && plan.before.width === plan.after.width && !hasEdits)
+      return openDialog(
+        <Dialog wide title="Nothing to apply">
+          <Plan plan={plan} />
+        </Dialog>,
+      );
     openDialog(
       <FormDialog
         wide

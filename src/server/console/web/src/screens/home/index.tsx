@@ -4,7 +4,6 @@ import { admin } from "../../api/client";
 import { ignoreStatus } from "../../api/error";
 import type { AccountBucket, BucketAccess, LocationAccess } from "../../api/schema";
 import { formatBytes, formatCount, plural, visible } from "../../format";
-import { allowedTabs } from "../../navigation";
 import { href } from "../../router";
 import { may, OWN_ACCOUNT, session } from "../../session";
 import {
@@ -104,9 +103,7 @@ const COLUMNS: Column<BucketRow>[] = [
   {
     header: "",
     cell: (row) =>
-      // The permissions on each bucket are not known here.
-      row.details &&
-      (row.access.write || allowedTabs("bucket").length > 0) && (
+      row.details?.hasSettings && (
         <IconButton
           icon={Settings}
           label={`Settings of ${row.name}`}

@@ -73,12 +73,19 @@ function summarizeActions(policy: Partial<Policy>): string {
 }
 
 async function loadPolicies() {
-  const [policies, { policyMappings }] = await Promise.all([listPolicies(), listAttachments()]);
+  const [policies, { policyMappings }, builtIn] = await Promise.all([
+    listPolicies(),
+    listAttachments(),
+    // A node of the previous release lacks this route.
+    admin("GET", "built-in-policies").catch(() => ({})),
+  ]);
+  const replaced = new Map(Object.entries<boolean>(builtIn));
   return Object.entries(policies).map(([name, policy]) => {
     const mappings = policyMappings.filter((mapping) => mapping.policy === name);
     return {
       name,
       policy,
+      isReplaced: replaced.get(name),
       users: mappings.flatMap(({ users }) => users),
       groups: mappings.flatMap(({ groups }) => groups),
     };
@@ -135,13 +142,23 @@ function PolicyList() {
   );
 }
 
-function PolicyMenu({ name, policy }: { name: string; policy: object }) {
+interface PolicyMenuProps {
+  name: string;
+  policy: object;
+  /** Whether a built-in policy has been modified. Undefined for other policies. */
+  isReplaced?: boolean;
+}
+
+function PolicyMenu({ name, policy, isReplaced }: PolicyMenuProps) {
+  const verb = isReplaced ? "Reset" : "Delete";
   const remove = () =>
     confirmAction({
-      title: `Delete ${visible(name)}?`,
-      message: "This cannot be undone. A modified built-in policy returns to its original content.",
-      submitLabel: "Delete",
-      success: "Policy deleted",
+      title: `${verb} ${visible(name)}?`,
+      message: isReplaced
+        ? "This built-in policy returns to its original content. Your changes are lost."
+        : "This cannot be undone.",
+      submitLabel: verb,
+      success: isReplaced ? "Policy reset" : "Policy deleted",
       command: command("admin", "policy", "remove", ALIAS, ...operands(name)),
       onSubmit: (guard) =>
         guard({
@@ -159,7 +176,12 @@ function PolicyMenu({ name, policy }: { name: string; policy: object }) {
       label={`Actions for ${visible(name)}`}
       items={[
         { label: "Duplicate", hidden: !may("admin:CreatePolicy"), onSelect: duplicate },
-        { label: "Delete", hidden: !may("admin:DeletePolicy"), danger: true, onSelect: remove },
+        {
+          label: verb,
+          hidden: isReplaced === false || !may("admin:DeletePolicy"),
+          danger: true,
+          onSelect: remove,
+        },
       ]}
     />
   );

@@ -10,7 +10,7 @@ export function consoleUrl(): string {
 
 /** Creates a link. Its URL cannot be retrieved later. */
 export async function createLink(target: CreateLinkRequest, expiresSecs: number) {
-  const json = { ...target, expiresSecs };
+  const json = { ...target, expiresSecs, mustExist: true };
   const { token, expiration } = await admin("POST", "share-links", {
     json,
   });

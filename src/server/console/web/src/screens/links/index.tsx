@@ -45,6 +45,21 @@ function renderTarget(link: LinkInfo) {
   );
 }
 
+const PROBLEMS = {
+  missing: ["danger", "Object is missing"],
+  denied: ["danger", "Access is denied"],
+  empty: ["warning", "Folder is empty"],
+  unknown: ["neutral", "Not checked"],
+} as const;
+
+function renderAccess({ enabled, kind, state }: LinkInfo) {
+  if (!enabled) return <Status tone="neutral">Disabled</Status>;
+  if (state === "working") return KINDS[kind].label;
+  // A node of the previous release reports no state.
+  const [tone, label] = PROBLEMS[state] ?? PROBLEMS.unknown;
+  return <Status tone={tone}>{label}</Status>;
+}
+
 function confirmRevoke(link: LinkInfo): void {
   confirmAction({
     title: "Revoke link",
@@ -60,8 +75,7 @@ const COLUMNS: Column<LinkInfo>[] = [
   { header: "Shared item", sort: linkPath, cell: renderTarget },
   {
     header: "Access",
-    cell: (link) =>
-      link.enabled ? KINDS[link.kind].label : <Status tone="neutral">Disabled</Status>,
+    cell: renderAccess,
   },
   { header: "Note", optional: true, cell: (link) => visible(link.description) },
   {

@@ -4,7 +4,7 @@ import { useLayoutEffect } from "preact/hooks";
 import { gatewayUrl, requestJson } from "../../api/client";
 import { hasStatus } from "../../api/error";
 import { type Entry, listObjects } from "../../api/listing";
-import { downloadUrl, type FolderRef } from "../../api/objects";
+import { downloadUrl, type FolderRef, headObject } from "../../api/objects";
 import type { SharedResource } from "../../api/schema";
 import { formatDate, visible } from "../../format";
 import { route } from "../../router";
@@ -19,6 +19,7 @@ import {
   Empty,
   IconButton,
   Logo,
+  Notice,
   Page,
   useDocumentTitle,
   useQuery,
@@ -77,20 +78,34 @@ export function SharedPage({ token }: { token: string }) {
 
 function SharedObject({ link, resource }: ViewProps) {
   const versionId = resource.versionId ?? undefined;
+  const object = { bucket: resource.bucket, key: resource.key, versionId, link };
+  const query = useQuery((signal) => headObject(object, signal), [link]);
+  // A link may not list, so a missing object is denied too.
+  if (hasStatus(query.error, 403, 404))
+    return (
+      <Empty icon={Unlink} title="This file is no longer available">
+        {displayName(resource.key)} was deleted or renamed, or is no longer shared. Ask the sender
+        for a new link.
+      </Empty>
+    );
   const download = (
-    <Button variant="primary" href={downloadUrl({ ...resource, versionId, link })} download>
+    <Button variant="primary" href={downloadUrl(object)} download>
       Download
     </Button>
   );
   return (
-    <Empty icon={File} title={displayName(resource.key)} action={download}>
-      {visible(resource.description)}
-    </Empty>
+    <Async query={query}>
+      {() => (
+        <Empty icon={File} title={displayName(resource.key)} action={download}>
+          {visible(resource.description)}
+        </Empty>
+      )}
+    </Async>
   );
 }
 
 function SharedFolder({ link, resource: { bucket, key: root, description } }: ViewProps) {
-  const { prefix = root } = route.value.query;
+  const { prefix = root, failed } = route.value.query;
   const folder: FolderRef = { bucket, prefix, link };
   const query = useListing(
     (signal) => listObjects({ ...folder, signal }),
@@ -113,6 +128,13 @@ function SharedFolder({ link, resource: { bucket, key: root, description } }: Vi
           Download as ZIP
         </Button>
       </header>
+      {failed && (
+        <Notice tone="warning" title="The download failed">
+          {failed === "403" || failed === "404"
+            ? "The file was deleted or renamed, or is no longer shared."
+            : "Try again later, or ask the sender."}
+        </Notice>
+      )}
       <div class="table-frame objects-list">
         <Async query={query}>
           {(listing) => (

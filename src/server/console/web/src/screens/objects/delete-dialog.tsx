@@ -13,7 +13,7 @@ import {
 } from "../../api/versioning";
 import { command, formatBytes } from "../../format";
 import { Async, Checkbox, Notice, TextField, toast, useQuery } from "../../ui";
-import { DeletionList, deleteUpTo, useContents } from "../bulk/deletion";
+import { DeletionList, deleteUpTo, mayDeleteVersions, useContents } from "../bulk/deletion";
 import { JobDialog, type RunJobs } from "../bulk/job-dialog";
 import { cliPath, describeSelection } from "./paths";
 
@@ -131,11 +131,13 @@ export function DeleteDialog({ bucket, entries }: { bucket: string; entries: Sel
           {reversible ? "Versioning is enabled, so you can undelete the objects." : warning}
         </Notice>
       )}
-      <Checkbox
-        label="Also delete all earlier versions"
-        checked={allVersions}
-        onChange={setAllVersions}
-      />
+      {(allVersions || mayDeleteVersions({ bucket, key: entries[0]?.key })) && (
+        <Checkbox
+          label="Also delete all earlier versions"
+          checked={allVersions}
+          onChange={setAllVersions}
+        />
+      )}
       {needsName && (
         <TextField label={`Type ${bucket} to confirm`} value={typed} onChange={setTyped} />
       )}

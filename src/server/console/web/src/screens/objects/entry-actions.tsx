@@ -27,6 +27,7 @@ import {
   runAction,
   showError,
 } from "../../ui";
+import { wasNeverVersioned } from "../bucket/badges";
 import { mayShare, ShareDialog } from "../links/share-dialog";
 import { downloadArchive, downloadObject } from "./downloads";
 import { FolderSizeDialog } from "./folder-dialogs";
@@ -38,6 +39,7 @@ function openBulkDialog(render: (dialogs: typeof import("./bulk-dialogs")) => Co
 }
 
 function mayRestore(folder: FolderRef): boolean {
+  if (wasNeverVersioned(folder.bucket)) return false;
   return ["s3:ListBucketVersions", "s3:GetObjectVersion", "s3:PutObject"].every((action) =>
     may(action, folder),
   );

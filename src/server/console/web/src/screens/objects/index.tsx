@@ -14,6 +14,7 @@ import {
   Settings,
   Upload,
 } from "lucide-preact";
+import { missingBucket } from "../../api/client";
 import { hasStatus } from "../../api/error";
 import { type Entry, listAsOf, listObjects, listWithDeleted } from "../../api/listing";
 import { folderOf, type FolderRef } from "../../api/objects";
@@ -55,11 +56,12 @@ export function Objects() {
     navigate(viewHref({ prefix: folder.prefix, search }), { replace: true });
     return null;
   }
+  const exists = missingBucket.value !== bucket;
   return (
     <div class="page objects-page stack">
       <header class="page-header">
         <PathBar folder={folder} query={{ deleted, asOf }} />
-        <FolderActions folder={folder} historical={Boolean(asOf)} />
+        {exists && <FolderActions folder={folder} historical={Boolean(asOf)} />}
       </header>
       <div class="objects-panes">
         <FolderContents key={`${bucket}/${prefix}`} folder={folder} />
@@ -70,7 +72,7 @@ export function Objects() {
           />
         )}
       </div>
-      {!asOf && may("s3:PutObject", folder) && <DropTarget folder={folder} />}
+      {exists && !asOf && may("s3:PutObject", folder) && <DropTarget folder={folder} />}
     </div>
   );
 }

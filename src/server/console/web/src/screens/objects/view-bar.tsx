@@ -14,6 +14,7 @@ import {
   SearchField,
   TextField,
 } from "../../ui";
+import { wasNeverVersioned } from "../bucket/badges";
 import { viewHref } from "./paths";
 
 const SEARCH_DEBOUNCE_MS = 200;
@@ -24,7 +25,7 @@ function changeView(changes: QueryParameters): void {
 
 /** The controls that select which entries of a folder are listed. */
 export function ViewBar({ folder }: { folder: FolderRef }) {
-  const hasHistory = may("s3:ListBucketVersions", folder);
+  const hasHistory = may("s3:ListBucketVersions", folder) && !wasNeverVersioned(folder.bucket);
   const { search = "", deep, deleted, asOf } = route.value.query;
   const [text, setText] = useState(search);
   const submitted = useRef(search);

@@ -16,6 +16,7 @@ import {
   useQuery,
 } from "../../ui";
 import { BucketField, LinesField, useFields } from "../common/fields";
+import { KeyField } from "../common/patterns";
 import { Segmented } from "../common/segmented";
 import {
   ACCESS_LEVELS,
@@ -211,7 +212,7 @@ function GrantDialog({ onAdd }: { onAdd: (statements: Statement[]) => void }) {
       onSubmit={async () => onAdd(grantStatements(bucket, prefix, level))}
     >
       <BucketField required {...bind("bucket")} />
-      <TextField
+      <KeyField
         label="Prefix"
         hint="Such as reports/. Leave empty for the whole bucket."
         {...bind("prefix")}
