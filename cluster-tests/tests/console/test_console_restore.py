@@ -173,6 +173,8 @@ def test_job_is_cancelled_stopped_by_signing_out_and_resumed_past_errors(server,
         console.submit("Sign out")
     console.sign_in(user, SECRET).goto("/transfers")
     expect(newest_job(console)).to_contain_text("Stopped")
+    expect(newest_job(console)).to_contain_text("for example after a sign-out")
+    expect(newest_job(console)).not_to_contain_text("InvalidTokenId")
     assert len(bucket.contents()) == 2
     console.click("Resume")
     console.field("Continue past errors").check()
