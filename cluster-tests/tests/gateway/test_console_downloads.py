@@ -84,7 +84,10 @@ def test_download_and_zip_names_are_safe(server, root):
     names = {"../up": "__/up", "/abs": "_/abs", "C:\\x": "C__x", "C__x": "C__x~3", "a\u202egpj.exe": "a_gpj.exe"}
     for key in names:
         succeed(root.put("api/s3", params={"bucket": bucket, "key": key}, data=key.encode()))
-    assert read_zip(root, bucket=bucket) == {name: key.encode() for key, name in names.items()}
+    entries = read_zip(root, bucket=bucket)
+    renamed = entries.pop("RENAMED-OBJECTS.txt").decode().splitlines()
+    assert entries == {name: key.encode() for key, name in names.items()}
+    assert len(renamed) == len(names) and r"a\u{202e}gpj.exe -> a_gpj.exe" in renamed
     headers = root.get("api/download", params={"bucket": bucket, "key": "a\u202egpj.exe"}).headers
     assert urllib.parse.unquote(headers["Content-Disposition"]).endswith("''a_gpj.exe")
 

@@ -1,8 +1,9 @@
 //! Downloads folders and selections as ZIP archives. Objects are streamed one at a time.
 
 mod encoder;
+mod names;
 
-use std::collections::{BTreeSet, HashSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use admission::Connection;
@@ -22,10 +23,11 @@ use tokio::task::yield_now;
 use types::{ObjectKey, Timestamp};
 
 use self::encoder::ZipEncoder;
+use self::names::{EntryNames, folder_name};
 use crate::api_client::{ApiClient, ApiRequest, check_status, read_document};
 use crate::context::RequestContext;
 use crate::error::Error;
-use crate::objects::{content_disposition, safe_file_name};
+use crate::objects::content_disposition;
 use crate::response::{ConsoleBody, ConsoleResponse, bytes_response};
 
 /// Memory for the entry list of one archive, in bytes: about 100,000 keys of 100 bytes.
@@ -36,6 +38,8 @@ const ENTRY_OVERHEAD: usize = 128;
 const SELECTED_MAX: usize = 1000;
 /// The entry that lists the objects that could not be read.
 const SKIPPED_LIST: &str = "SKIPPED-OBJECTS.txt";
+/// The entry that lists the objects whose entries have other names.
+const RENAMED_LIST: &str = "RENAMED-OBJECTS.txt";
 
 /// Streams the objects under `prefix`, or the objects and folders that `name` selects there.
 ///
@@ -114,16 +118,23 @@ async fn open_archive(
             keys.add(key, connection)?;
         }
     }
+    let folder = prefix.trim_end_matches(|c| c != '/');
+    let mut names = EntryNames::default();
+    for key in &keys.keys {
+        let stored = names.reserve_folders(key.strip_prefix(folder).unwrap_or(key));
+        connection.try_reserve_memory(stored)?;
+    }
     let mut archive = Archive {
         client,
         connection: Arc::clone(connection),
         bucket: bucket.to_owned(),
-        folder: prefix.trim_end_matches(|c| c != '/').to_owned(),
+        folder: folder.to_owned(),
         keys,
-        names: EntryNames::default(),
+        names,
         encoder: ZipEncoder::default(),
         body: None,
         skipped: String::new(),
+        renamed: String::new(),
         is_finished: false,
     };
     // Opening the first object now lets a revoked session get an error response as well.
@@ -199,28 +210,6 @@ impl KeyList {
     }
 }
 
-/// The names in an archive. Different keys can have the same safe name.
-#[derive(Default)]
-struct EntryNames(HashSet<String>);
-
-impl EntryNames {
-    /// Returns an unused name that stays within the extraction directory.
-    fn allocate(&mut self, path: &str) -> String {
-        let mut name = safe_path(path);
-        while !self.0.insert(name.clone()) {
-            name = format!("{name}~{}", self.0.len());
-        }
-        name
-    }
-}
-
-fn safe_path(path: &str) -> String {
-    path.split('/')
-        .map(safe_file_name)
-        .collect::<Vec<_>>()
-        .join("/")
-}
-
 /// An archive that is being sent.
 struct Archive {
     client: ApiClient,
@@ -235,6 +224,8 @@ struct Archive {
     body: Option<ConsoleBody>,
     /// The contents of `SKIPPED_LIST`.
     skipped: String,
+    /// The contents of `RENAMED_LIST`.
+    renamed: String,
     is_finished: bool,
 }
 
@@ -260,9 +251,13 @@ impl Archive {
             // A denied request does no I/O, so a series of them would block this thread.
             yield_now().await;
         }
-        if !self.skipped.is_empty() {
-            let text = std::mem::take(&mut self.skipped);
-            let name = self.names.allocate(SKIPPED_LIST);
+        let lists = [
+            (SKIPPED_LIST, &mut self.skipped),
+            (RENAMED_LIST, &mut self.renamed),
+        ];
+        if let Some((name, text)) = lists.into_iter().find(|(_, text)| !text.is_empty()) {
+            let text = std::mem::take(text);
+            let name = self.names.allocate(name);
             let now = Timestamp::from_millis(clock_ms());
             let header = self.encoder.begin_entry(name, text.len() as u64, now);
             self.body = Some(bytes_response("text/plain", text.into()).into_body());
@@ -283,7 +278,7 @@ impl Archive {
         let (head, body) = match check_status(response).await {
             Ok(response) => response.into_parts(),
             Err(error) if error.status.is_client_error() => {
-                self.skipped += &format!("{}: {}\n", safe_path(key), error.code);
+                self.skipped += &format!("{}: {}\n", key.escape_debug(), error.code);
                 return Ok(None);
             }
             Err(error) => return Err(error),
@@ -298,9 +293,12 @@ impl Archive {
         let name = match path.strip_suffix('/') {
             // The marker of the archived folder itself.
             None if path.is_empty() && size == 0 => return Ok(None),
-            Some(folder) if size == 0 => safe_path(folder) + "/",
+            Some(folder) if size == 0 => folder_name(folder),
             _ => self.names.allocate(path),
         };
+        if name != path {
+            self.renamed += &format!("{} -> {name}\n", key.escape_debug());
+        }
         self.body = Some(body);
         Ok(Some(self.encoder.begin_entry(name, size, modified)))
     }
