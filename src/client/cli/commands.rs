@@ -56,6 +56,7 @@ use crate::commands::admin::keys::parse_date;
 use crate::error::Error;
 use crate::help::{completion, reference};
 use crate::list::ListMode;
+use crate::output::parse_printed_time;
 use crate::session::Session;
 
 /// Polling interval of `--watch`.
@@ -515,7 +516,13 @@ impl RewindArgs {
 
 /// Parses a duration before `now`, or a date. Also accepts the forms in the `mc` manual:
 /// `1d2hh3mm4ss` and dates with dots.
+///
+/// A time as `ls` prints it includes its whole second, and so the version that it was printed for.
 fn parse_rewind(text: &str, now: Timestamp) -> Result<Timestamp, &'static str> {
+    if let Some(start) = parse_printed_time(text) {
+        let end = Timestamp::from_millis(start.as_millis() + 999);
+        return Ok(end.min(now.max(start)));
+    }
     let normalized = text
         .replace("hh", "h")
         .replace("mm", "m")
@@ -589,6 +596,9 @@ mod tests {
             ("1d2hh3mm4ss", 6_216_000),
             ("30d", 0),
             ("1970.01.02", 86_400_000),
+            ("1970-01-01 00:00:05 UTC", 5_999),
+            ("1970-01-02 03:46:40 UTC", 100_000_000),
+            ("1970-01-01T00:00:05Z", 5_000),
             ("1970.01.01T00:01", 60_000),
             ("1970-01-01T01:00:00.5+01:00", 500),
         ] {

@@ -161,9 +161,17 @@ fn escape_for(stream: &impl IsTerminal, text: String) -> String {
     escaped
 }
 
+/// The `strftime` format of the times that commands print.
+const TIME_FORMAT: &str = "%F %T UTC";
+
+/// Parses the output of [`format_time`] as the start of its second.
+pub(crate) fn parse_printed_time(text: &str) -> Option<Timestamp> {
+    Timestamp::parse_utc(TIME_FORMAT, text)
+}
+
 /// Formats a timestamp as `2026-12-18 17:03:14 UTC`.
 pub(crate) fn format_time(timestamp: Timestamp) -> String {
-    timestamp.to_utc().strftime("%F %T UTC").to_string()
+    timestamp.to_utc().strftime(TIME_FORMAT).to_string()
 }
 
 /// Aligns rows in columns below a heading.

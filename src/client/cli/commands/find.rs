@@ -9,6 +9,7 @@ use s3_client::now;
 use serde_json::json;
 use tokio::time::sleep;
 use types::Timestamp;
+use unicode_normalization::UnicodeNormalization;
 
 use crate::chunk_stream::RemoteObject;
 use crate::commands::ls::LsArgs;
@@ -207,17 +208,16 @@ impl FindArgs {
         let glob = |pattern: &Option<String>, text| {
             pattern
                 .as_deref()
-                .is_none_or(|pattern| glob_matches(pattern, text))
+                .is_none_or(|pattern| name_matches(pattern, text))
         };
         let name = base_name(&entry.name);
         glob(&self.name, name)
-            && self
-                .regex
-                .as_ref()
-                .is_none_or(|regex| regex.is_match(&entry.name))
+            && self.regex.as_ref().is_none_or(|regex| {
+                regex.is_match(&entry.name) || regex.is_match(&compose(&entry.name))
+            })
             && glob(&self.path, &entry.name)
             && self.ignore.as_deref().is_none_or(|pattern| {
-                !glob_matches(pattern, name) && !glob_matches(pattern, &entry.name)
+                !name_matches(pattern, name) && !name_matches(pattern, &entry.name)
             })
             && self.larger.is_none_or(|min| entry.size > min)
             && self.smaller.is_none_or(|max| entry.size < max)
@@ -225,6 +225,17 @@ impl FindArgs {
                 .maxdepth
                 .is_none_or(|max| entry.name.matches('/').count() < max)
     }
+}
+
+/// Matches a wildcard pattern, whichever way it and the name encode their accents.
+fn name_matches(pattern: &str, name: &str) -> bool {
+    let is_ascii = pattern.is_ascii() && name.is_ascii();
+    glob_matches(pattern, name) || !is_ascii && glob_matches(&compose(pattern), &compose(name))
+}
+
+/// Joins letters and their accents, which macOS separates in file names.
+fn compose(text: &str) -> String {
+    text.nfc().collect()
 }
 
 /// Parses `NAME=REGEX`.

@@ -12,7 +12,7 @@ use crate::commands::parse_rewind;
 use crate::error::Error;
 use crate::input::ask_to_continue;
 use crate::location::RemotePath;
-use crate::output::{Output, format_size};
+use crate::output::{Output, format_size, parse_printed_time};
 use crate::session::Session;
 
 /// The most keys that a preview prints without `--dry-run` or `--json`.
@@ -30,7 +30,8 @@ pub(crate) struct UndoArgs {
     /// Only undo keys whose last change is of this type: PUT or DELETE.
     #[arg(long, value_name = "TYPE", value_parser = parse_change, conflicts_with_all = ["to", "deleted", "job"])]
     action: Option<LastChange>,
-    /// Restore the state at TIME: an age such as 2h, or a UTC time such as 2027-01-31T12:00.
+    /// Restore the state at TIME: an age such as 2h, a UTC time such as 2027-01-31T12:00, or a time
+    /// as `ls` prints it, which includes the changes of that second.
     #[arg(long, value_name = "TIME", value_parser = parse_time)]
     to: Option<Timestamp>,
     /// With --to, keep the objects that did not exist at that time.
@@ -40,7 +41,7 @@ pub(crate) struct UndoArgs {
     #[arg(long)]
     deleted: bool,
     /// With --deleted, only undelete what was deleted since TIME.
-    #[arg(long, value_name = "TIME", value_parser = parse_time, requires = "deleted", conflicts_with_all = ["last", "action", "to", "job"])]
+    #[arg(long, value_name = "TIME", value_parser = parse_start_time, requires = "deleted", conflicts_with_all = ["last", "action", "to", "job"])]
     since: Option<Timestamp>,
     /// Undo a job that `job ls` lists.
     #[arg(long, value_name = "ID")]
@@ -61,6 +62,10 @@ pub(crate) struct UndoArgs {
 
 fn parse_time(text: &str) -> Result<Timestamp, &'static str> {
     parse_rewind(text, now())
+}
+
+fn parse_start_time(text: &str) -> Result<Timestamp, &'static str> {
+    parse_printed_time(text).map_or_else(|| parse_time(text), Ok)
 }
 
 fn parse_change(text: &str) -> Result<LastChange, &'static str> {

@@ -8,6 +8,7 @@ use s3_client::S3Client;
 use serde_json::json;
 
 use crate::error::Error;
+use crate::output::{Output, one_line};
 use crate::session::Session;
 
 /// Subcommands of `admin group`.
@@ -86,11 +87,30 @@ impl GroupCommand {
                 } else {
                     session
                         .output
-                        .print(json!({ "groups": groups }), groups.join("\n"))
+                        .print(json!({ "groups": groups }), groups.join("\n"))?;
+                    warn_of_disabled(session, &client, &groups).await;
+                    Ok(())
                 }
             }
             Self::Enable(group) => set_status(session, &group, AccountStatus::Enabled).await,
             Self::Disable(group) => set_status(session, &group, AccountStatus::Disabled).await,
+        }
+    }
+}
+
+/// Names the disabled groups on standard error, because scripts read the list as bare names.
+async fn warn_of_disabled(session: &Session, client: &S3Client, groups: &[String]) {
+    if session.output.json {
+        return;
+    }
+    for name in groups {
+        // Listing groups does not imply the permission to read them.
+        let Ok(info) = get_group(client, name).await else {
+            return;
+        };
+        if info.status == AccountStatus::Disabled.as_str() {
+            let warning = format!("the group `{}` is disabled", one_line(name));
+            Output::print_warning(&session.program, &warning);
         }
     }
 }

@@ -166,16 +166,15 @@ impl LayoutCommand {
                 output.print(json!(addition), line)
             }
             Self::Plan(edits) => {
-                let (plan, json) = client
-                    .call_with(PlanLayout, &edits.into())
-                    .document()
-                    .await?;
-                output.print(json, format_plan(&plan))
+                let edits = LayoutEdits::from(edits);
+                let (plan, json) = client.call_with(PlanLayout, &edits).document().await?;
+                output.print(json, format_plan(&plan, &edits))
             }
             Self::Apply { edits, force, wait } => {
-                let call = client.call_with(ApplyLayout { force }, &edits.into());
+                let edits = LayoutEdits::from(edits);
+                let call = client.call_with(ApplyLayout { force }, &edits);
                 let (plan, json) = call.document().await?;
-                output.print(json, format_plan(&plan))?;
+                output.print(json, format_plan(&plan, &edits))?;
                 if wait {
                     wait_until_settled(&client, &plan, output).await?;
                 } else if !output.json {
@@ -248,7 +247,7 @@ async fn wait_until_settled(
     }
 }
 
-fn format_plan(plan: &LayoutPlan) -> String {
+fn format_plan(plan: &LayoutPlan, edits: &LayoutEdits) -> String {
     let LayoutPlan {
         moves,
         before,
@@ -271,7 +270,7 @@ fn format_plan(plan: &LayoutPlan) -> String {
             summary.parity
         )
     };
-    let heading = if before.width == after.width {
+    let mut heading = if before.width == after.width {
         format!("Plan: {moves} positions to move, {bytes} ({percent:.1}% of the data)")
     } else {
         format!(
@@ -279,6 +278,11 @@ fn format_plan(plan: &LayoutPlan) -> String {
             before.width, after.width
         )
     };
+    for (label, targets) in [("Drains", &edits.drain), ("Undrains", &edits.undrain)] {
+        if !targets.is_empty() {
+            heading += &format!("\n{label}: {}", targets.join(", "));
+        }
+    }
     let summary = vec![
         [
             "Erasure code (data+parity)".to_owned(),
