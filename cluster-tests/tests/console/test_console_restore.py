@@ -70,7 +70,7 @@ def test_selection_is_restored_as_previewed(server, open_console):
     console.click("Restore to a time")
     console.fill("Local date and time", "2020-01-01T09:00")
     expect_preview(console, 0, 1, 1)
-    assert "--to=2020-01-01T00:00:00.000Z" in console.copy_command()
+    assert "--to=2020-01-01T00:00:00.999Z" in console.copy_command()
     console.field("Keep objects that were created later").check()
     console.expect_text("There is nothing to restore")
     console.submit("Cancel")

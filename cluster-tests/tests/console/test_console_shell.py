@@ -99,6 +99,7 @@ def test_rejected_form_keeps_the_focus_and_the_back_button_closes_it(console):
     expect(console.dialog.get_by_role("alert")).to_be_visible()
     expect(submit).to_be_focused()
     console.page.go_back()
+    console.click("Discard changes")
     expect(console.dialog).to_have_count(0)
 
 

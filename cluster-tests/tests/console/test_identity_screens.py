@@ -253,6 +253,7 @@ def test_copied_commands_have_the_effect_of_the_dialog(server, console):
     console.submit("Cancel")
 
     console.goto(f"/identity/users?name={user}")
+    console.submit("Discard changes")
     console.click("Edit policies")
     console.click(name, "checkbox")
     run_shell(server, console.copy_command())

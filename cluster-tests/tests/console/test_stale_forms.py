@@ -299,6 +299,7 @@ def test_server_setting_and_its_history_show_a_concurrent_change(server, console
     console.expect_conflict("+ requests_max: 103")
 
     console.goto("/settings/history")
+    console.submit("Discard changes")
     console.click("Restore")
     console.before_next("PUT", lambda: mc("admin", "config", "set", ALIAS, "api", "requests_max=104"))
     console.click("Restore")

@@ -7,7 +7,19 @@ const DURATION_UNITS = [
   ["hour", 3600],
   ["minute", 60],
 ] as const;
-const DATE_FORMAT = new Intl.DateTimeFormat(undefined, { dateStyle: "medium", timeStyle: "short" });
+const DATE_FORMAT = new Intl.DateTimeFormat(undefined, {
+  dateStyle: "medium",
+  timeStyle: "medium",
+});
+const EXACT_DATE_FORMAT = new Intl.DateTimeFormat(undefined, {
+  year: "numeric",
+  month: "short",
+  day: "numeric",
+  hour: "numeric",
+  minute: "2-digit",
+  second: "2-digit",
+  fractionalSecondDigits: 3,
+});
 const INVISIBLE_CHARACTERS = /[\p{Cc}\p{Bidi_Control}\p{Zl}\p{Zp}\u200b\ufeff]/gu;
 
 /** The client alias in copied commands. The manual uses the same one. */
@@ -19,14 +31,32 @@ export function formatBytes(bytes: number): string {
   return `${bytes.toFixed(unit === 0 || bytes >= 100 ? 0 : 1)} ${BYTE_UNITS[unit]}`;
 }
 
+/** Returns the shortest number of `unit` that is less than a byte from `bytes`, for a field. */
+export function formatAmount(bytes: number, unit: number): string {
+  for (let digits = 1; digits < 17; digits++) {
+    const amount = Number((bytes / unit).toPrecision(digits));
+    if (Math.abs(amount * unit - bytes) < 1) return String(amount);
+  }
+  return String(bytes / unit);
+}
+
 export function formatCount(count: number): string {
   return count.toLocaleString();
 }
 
-/** Formats a time in the browser's zone. Returns an empty string for an invalid time. */
-export function formatDate(value: Date | string | number): string {
+/** Formats a time in the browser's zone, with milliseconds if `exact`. Empty if it is invalid. */
+export function formatDate(value: Date | string | number, { exact = false } = {}): string {
   const date = new Date(value);
-  return Number.isNaN(date.getTime()) ? "" : DATE_FORMAT.format(date);
+  return Number.isNaN(date.getTime()) ? "" : (exact ? EXACT_DATE_FORMAT : DATE_FORMAT).format(date);
+}
+
+/**
+ * Parses a local time as the end of its second, so that it includes all changes that are shown with
+ * that time. The current second ends now. Returns Unix milliseconds, or NaN.
+ */
+export function parseShownTime(text: string): number {
+  const start = Date.parse(text);
+  return Math.min(start + 999, Math.max(start, Date.now()));
 }
 
 /** Rounds a duration to its largest unit, such as "3 hours". */
@@ -37,6 +67,11 @@ export function formatDuration(seconds: number): string {
 
 export function plural(count: number, one: string, many = `${one}s`): string {
   return `${formatCount(count)} ${count === 1 ? one : many}`;
+}
+
+/** Returns whether `text` contains `search`, whatever their case and their encoding of accents. */
+export function containsText(text: string, search: string): boolean {
+  return text.normalize().toLowerCase().includes(search.normalize().toLowerCase());
 }
 
 /** Escapes control and bidirectional characters, which can disguise a name (CVE-2023-33955). */

@@ -4,7 +4,8 @@ import { admin, requestJson, sessionEvents } from "./api/client";
 import { ignoreStatus, reader } from "./api/error";
 import { folderOf } from "./api/objects";
 import type { CallerInfo } from "./api/schema";
-import { closeAllDialogs } from "./ui";
+import { closeAllDialogs, refreshQueries } from "./ui";
+import { hasUnsavedInput } from "./unsaved";
 
 export interface ConsoleConfig {
   ldap: boolean;
@@ -18,24 +19,45 @@ export const session = signal<CallerInfo | undefined>(undefined);
 export const config = signal<ConsoleConfig | undefined>(undefined);
 /** A message for the sign-in page about how the last session ended. */
 export const sessionNotice = signal("");
+/** Whether the session has ended, but its view is kept behind the sign-in page for its input. */
+export const isSuspended = signal(false);
+
+const EXPIRED_NOTICE = "Your session has expired or was revoked. Sign in again.";
 
 function endSession(notice: string): void {
   closeAllDialogs();
   sessionNotice.value = notice;
   session.value = undefined;
+  isSuspended.value = false;
 }
 
 sessionEvents.addEventListener("expired", () => {
-  if (session.value) endSession("Your session has expired or was revoked. Sign in again.");
+  if (!session.value) return;
+  if (!hasUnsavedInput()) return endSession(EXPIRED_NOTICE);
+  sessionNotice.value = `${EXPIRED_NOTICE} Your unsaved changes are kept in this tab. For single sign-on, use another tab.`;
+  isSuspended.value = true;
 });
 
 /** Loads the configuration and, if the browser has a valid cookie, the session. */
 export async function loadSession(signal?: AbortSignal): Promise<void> {
-  [config.value, session.value] = await Promise.all([
+  const [loadedConfig, caller] = await Promise.all([
     requestJson<ConsoleConfig>("GET", "api/config", { signal }),
     admin("GET", "whoami", { signal }).catch(ignoreStatus(401)),
   ]);
+  config.value = loadedConfig;
+  if (isSuspended.value) {
+    if (!caller) return;
+    if (identify(caller) !== identify(session.value)) closeAllDialogs();
+    isSuspended.value = false;
+    refreshQueries();
+  }
+  session.value = caller;
   reader.role = may("admin:AttachUserOrGroupPolicy") ? "administrator" : "user";
+}
+
+/** Returns the same text for all sessions of one user. */
+export function identify(caller?: CallerInfo): string {
+  return JSON.stringify([caller?.provider, caller?.user]);
 }
 
 export async function signIn(credentials: {
@@ -45,7 +67,7 @@ export async function signIn(credentials: {
 }): Promise<void> {
   await requestJson("POST", "api/session", { json: { ...credentials, pageUrl: location.href } });
   await loadSession();
-  if (!session.value) {
+  if (!session.value || isSuspended.value) {
     throw new Error("The browser did not keep the session cookie. Allow cookies for this site.");
   }
 }
@@ -85,7 +107,7 @@ const hintCache = new Map<string, { loadedFor?: CallerInfo; hints: Signal<Hints>
 function hintsOf({ bucket, key = "", prefix = folderOf(key) }: Scope): Hints {
   const current = session.value;
   if (!current || current.provider === "root") return null;
-  const id = JSON.stringify([current.accessKey, bucket, prefix]);
+  const id = JSON.stringify([identify(current), bucket, prefix]);
   const entry = hintCache.get(id) ?? { hints: signal<Hints>(undefined) };
   if (entry.loadedFor !== current) {
     hintCache.set(id, { ...entry, loadedFor: current });

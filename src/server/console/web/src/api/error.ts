@@ -63,6 +63,8 @@ const DENIAL_REMEDIES = {
 /** Returns the next step for errors whose message gives only the cause. */
 export function suggestRemedy(error: ApiError): string {
   if (error.status === 413) return "If a proxy is in use, raise its request size limit to 20 MiB.";
+  if (error.message === "Bucket quota exceeded")
+    return "Delete objects and their versions, or have the bucket's size limit raised.";
   if (error.message.includes("protected by object lock"))
     return "The version's Lock tab shows its retention and legal hold.";
   // Other denials name a setting that no grant overrides.

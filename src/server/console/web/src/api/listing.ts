@@ -151,6 +151,19 @@ export async function* listWithDeleted(options: ListOptions): AsyncGenerator<Lis
   }
 }
 
+/** Runs `list` for each encoding of the accents in `start`. macOS decomposes them in file names. */
+export async function* listSpellings(
+  start: string,
+  list: (start: string) => AsyncGenerator<ListPage, void>,
+): AsyncGenerator<ListPage, void> {
+  const spellings = [...new Set([start, start.normalize("NFC"), start.normalize("NFD")])];
+  for (const spelling of spellings) {
+    const hasMore = spelling !== spellings.at(-1);
+    for await (const page of list(spelling))
+      yield { ...page, truncated: page.truncated || hasMore };
+  }
+}
+
 export function isDeleted({ kind, deleted = false }: Entry): boolean {
   return kind === "deleteMarker" || deleted;
 }

@@ -1,6 +1,7 @@
 /** S3 operations on one bucket or object. */
 import type { Condition, Stored } from "./change";
-import { expectDocument, gatewayUrl, readSubresource, s3 } from "./client";
+import { expectDocument, gatewayUrl, readSubresource, s3, type S3Request } from "./client";
+import { ApiError, hasStatus } from "./error";
 import { children, childText, xmlRecord } from "./xml";
 
 export interface Pair {
@@ -86,8 +87,20 @@ export const OVERRIDDEN_HEADERS = [
   "content-type",
 ];
 
+/** Rejects with the cause of an invalid HEAD request, whose response has no message. */
+async function explainHeadError(request: S3Request, error: unknown): Promise<never> {
+  if (!hasStatus(error, 400)) throw error;
+  const cause = await s3("GET", { ...request, headers: { Range: "bytes=0-0" } }).catch((it) => it);
+  if (!hasStatus(cause, 400)) throw error;
+  if (!cause.message.includes("stored using a form of Server Side Encryption")) throw cause;
+  const message =
+    "The object is encrypted with a customer key (SSE-C). Only a client that has the key can read, copy or change it.";
+  throw new ApiError(cause.status, cause.code, message);
+}
+
 export async function headObject(object: ObjectRef, signal?: AbortSignal): Promise<ObjectHead> {
-  const { headers } = await s3("HEAD", { ...object, signal, action: "s3:GetObject" });
+  const request = { ...object, signal, action: "s3:GetObject" };
+  const { headers } = await s3("HEAD", request).catch((error) => explainHeadError(request, error));
   for (const name of OVERRIDDEN_HEADERS) {
     const stored = headers[`x-sarsen-${name}`];
     if (stored) headers[name] = stored;

@@ -1,10 +1,10 @@
-import { useEffect } from "preact/hooks";
+import { useEffect, useLayoutEffect, useRef } from "preact/hooks";
 import { serverWarning } from "../api/client";
 import { visible } from "../format";
 import { manualUrl } from "../manual";
 import { href, route } from "../router";
 import { SharedPage } from "../screens/links/shared";
-import { loadSession, may, session } from "../session";
+import { identify, isSuspended, loadSession, may, session } from "../session";
 import { setUploadOwner } from "../transfers/queue";
 import { TransferBar } from "../transfers/transfer-bar";
 import { Async, Button, DialogHost, Notice, ToastHost, useQuery } from "../ui";
@@ -22,6 +22,7 @@ export function App() {
     <>
       {path[0] === "shared" && query.token ? <SharedPage token={query.token} /> : <SessionGate />}
       <DialogHost />
+      {isSuspended.value && <SignInCover />}
       <ToastHost />
     </>
   );
@@ -37,7 +38,7 @@ function SessionGate() {
       </main>
     );
   return session.value ? (
-    <Console key={session.value.user} user={session.value.user} />
+    <Console key={identify(session.value)} user={session.value.user} />
   ) : (
     <SignIn />
   );
@@ -45,6 +46,18 @@ function SessionGate() {
 
 function reveal(element: HTMLElement | null): void {
   element?.scrollIntoView({ block: "nearest" });
+}
+
+/** Hides the view and its dialogs until the user has signed in again. */
+function SignInCover() {
+  const ref = useRef<HTMLDialogElement>(null);
+  const show = () => ref.current?.showModal();
+  useLayoutEffect(show, []);
+  return (
+    <dialog ref={ref} class="sign-in-cover" aria-label="Sign in" onClose={show}>
+      <SignIn />
+    </dialog>
+  );
 }
 
 function Console({ user }: { user: string }) {

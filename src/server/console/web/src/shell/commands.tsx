@@ -1,6 +1,7 @@
 /** The entries of the command palette. */
 import { Database, Folder, type LucideIcon, Plus, Settings, SunMoon, User } from "lucide-preact";
 import type { VNode } from "preact";
+import { containsText } from "../format";
 import { allowedDestinations, allowedTabs, type Tab, TABS } from "../navigation";
 import { href, navigate, route } from "../router";
 import { CreateBucketDialog } from "../screens/home/create-bucket";
@@ -87,9 +88,8 @@ function bucketTabCommands(matches: (command: Command) => boolean): Command[] {
 
 /** Returns the entries that contain every word of `text`. Matches in the label come first. */
 export function findCommands(text: string, users: string[]): Command[] {
-  const words = text.toLowerCase().split(" ").filter(Boolean);
-  const contains = (candidate: string) =>
-    words.every((word) => candidate.toLowerCase().includes(word));
+  const words = text.split(" ").filter(Boolean);
+  const contains = (candidate: string) => words.every((word) => containsText(candidate, word));
   const matches = ({ label, group, keywords = "" }: Command) =>
     contains(`${label} ${group} ${keywords}`);
   const commands = [

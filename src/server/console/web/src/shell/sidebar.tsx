@@ -8,6 +8,7 @@ import { href, navigate, route } from "../router";
 import { session, signOut } from "../session";
 import { activeUploads, pauseUploads } from "../transfers/queue";
 import { confirmAction, IconButton, Logo, runAction } from "../ui";
+import { hasUnsavedInput } from "../unsaved";
 import { openPalette } from "./palette";
 import { theme, toggleTheme } from "./theme";
 
@@ -18,7 +19,7 @@ async function requestSignOut(): Promise<void> {
   const onSubmit = async () => {
     pauseUploads(activeUploads());
     await signOut();
-    navigate(href(""));
+    navigate(href(""), { isGuarded: false });
   };
   const count = activeUploads().length;
   const signal = AbortSignal.timeout(JOB_LIST_TIMEOUT_MS);
@@ -27,11 +28,15 @@ async function requestSignOut(): Promise<void> {
     count > 0 && plural(count, "upload"),
     list?.jobs.some(({ state }) => state === "running") && "the running jobs of this session",
   ].filter(Boolean);
-  if (stopped.length === 0) runAction(onSubmit);
+  const effects = [
+    stopped.length > 0 && `stops ${stopped.join(" and ")}`,
+    hasUnsavedInput() && "discards your unsaved changes",
+  ].filter(Boolean);
+  if (effects.length === 0) runAction(onSubmit);
   else
     confirmAction({
       title: "Sign out",
-      message: `Signing out stops ${stopped.join(" and ")}.`,
+      message: `Signing out ${effects.join(", and ")}.`,
       submitLabel: "Sign out",
       onSubmit,
     });

@@ -2,6 +2,7 @@
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 import { type ConflictError, isSame, type Stored } from "../api/change";
+import { useUnsaved } from "../unsaved";
 import { Diff } from "./diff";
 import { Notice } from "./feedback";
 
@@ -29,6 +30,7 @@ export function ConflictNotice({
 /**
  * Holds the input of a form. Without edits, it follows `stored`, which must keep its identity
  * between loads. From the first edit on, `shown` remains the state that the user has started from.
+ * Leaving the view then needs a confirmation.
  */
 export function useDraft<T>(stored: Stored<T>) {
   const unedited = { source: stored, shown: stored, draft: stored.value };
@@ -38,10 +40,12 @@ export function useDraft<T>(stored: Stored<T>) {
   const { shown, draft } = resolve(state);
   const update = (change: (draft: T) => T) =>
     setState((old) => ({ ...resolve(old), source: stored, draft: change(resolve(old).draft) }));
+  const isEdited = !isSame(draft, shown.value);
+  useUnsaved(isEdited);
   return {
     shown,
     draft,
-    isEdited: !isSame(draft, shown.value),
+    isEdited,
     setDraft: (value: T) => update(() => value),
     /** Returns the props of the control for one field. */
     bind: <Name extends keyof T>(name: Name) => ({

@@ -3,8 +3,13 @@ import { signal } from "@preact/signals";
 import { X } from "lucide-preact";
 import { type ComponentChildren, createContext } from "preact";
 import { useContext, useLayoutEffect, useRef } from "preact/hooks";
-import { onUserNavigation } from "../router";
-import { IconButton } from "./button";
+import {
+  cancelNavigation,
+  completeNavigation,
+  isNavigationHeld,
+  onUserNavigation,
+} from "../router";
+import { Button, IconButton } from "./button";
 
 const dialogs = signal<{ id: number; content: ComponentChildren; close: () => void }[]>([]);
 const CloseContext = createContext(() => {});
@@ -37,7 +42,26 @@ export function DialogHost() {
           {content}
         </CloseContext.Provider>
       ))}
+      {isNavigationHeld.value && <DiscardPrompt />}
     </>
+  );
+}
+
+function DiscardPrompt() {
+  const footer = (
+    <>
+      <Button onClick={completeNavigation}>Discard changes</Button>
+      <Button variant="primary" onClick={cancelNavigation}>
+        Keep editing
+      </Button>
+    </>
+  );
+  return (
+    <CloseContext.Provider value={cancelNavigation}>
+      <Dialog title="Discard unsaved changes?" footer={footer}>
+        <p>What you have entered on this page is not saved. Leaving discards it.</p>
+      </Dialog>
+    </CloseContext.Provider>
   );
 }
 

@@ -11,6 +11,7 @@ import {
 import type { ComponentChildren } from "preact";
 import { ApiError, errorMessage, suggestRemedy } from "../api/error";
 import { href, route } from "../router";
+import { hasUnsubmittedInput } from "../unsaved";
 import { Button } from "./button";
 import { closeAllDialogs } from "./dialog";
 
@@ -74,7 +75,10 @@ export function ErrorNotice({
   // Explain needs the action, which admin errors lack, and a session, which a share link lacks.
   const action =
     denied && response.attempt && route.value.path[0] !== "shared" ? (
-      <Button href={href("identity/explain", { ...response.attempt })} onClick={closeAllDialogs}>
+      <Button
+        href={href("identity/explain", { ...response.attempt })}
+        onClick={() => hasUnsubmittedInput() || closeAllDialogs()}
+      >
         Explain
       </Button>
     ) : (

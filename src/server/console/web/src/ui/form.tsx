@@ -2,6 +2,7 @@ import { Terminal } from "lucide-preact";
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
 import { ConflictError, createGuard, type Guard } from "../api/change";
+import { useUnsaved } from "../unsaved";
 import { Button } from "./button";
 import { CopyButton } from "./clipboard";
 import { ConflictNotice } from "./conflict";
@@ -42,6 +43,13 @@ export function Form(props: FormProps) {
   const [typed, setTyped] = useState("");
   // After a conflict, a double click must not apply the change to a state that was just reloaded.
   const [hasNewInput, setHasNewInput] = useState(false);
+  const [isEdited, setEdited] = useState(false);
+  // A form outside a dialog holds its input in `useDraft`, or has nothing to save.
+  useUnsaved(isEdited && Boolean(props.onCancel), busy);
+  const onInput = () => {
+    setHasNewInput(true);
+    setEdited(true);
+  };
   const isConfirmed = !props.typeToConfirm || typed === props.typeToConfirm;
   const isDisabled = props.disabled || !isConfirmed;
   const submit = async (event: Event, overridden?: ConflictError) => {
@@ -71,7 +79,7 @@ export function Form(props: FormProps) {
       </fieldset>
     );
   return (
-    <form class="stack" onSubmit={submit} onInput={() => setHasNewInput(true)}>
+    <form class="stack" onSubmit={submit} onInput={onInput}>
       {props.children}
       {props.typeToConfirm && (
         <TextField

@@ -118,12 +118,12 @@ export function Facts({ items }: { items: (readonly [string, ComponentChildren])
 }
 
 /** A local time, with the exact UTC time as its tooltip. */
-export function Time({ value }: { value?: Date | string | number | null }) {
-  const text = value && formatDate(value);
+export function Time({ value, exact }: { value?: Date | string | number | null; exact?: boolean }) {
+  const text = value && formatDate(value, { exact });
   if (!text) return null;
-  const exact = new Date(value).toISOString();
+  const utc = new Date(value).toISOString();
   return (
-    <time dateTime={exact} title={exact}>
+    <time dateTime={utc} title={utc}>
       {text}
     </time>
   );

@@ -78,6 +78,8 @@ function placeNextTo(menu: HTMLElement, anchor: DOMRect): void {
 }
 
 function moveFocus(event: KeyboardEvent): void {
+  // The browser closes the menu. The panel around it must stay open.
+  if (event.key === "Escape") event.stopPropagation();
   const step = { ArrowDown: 1, ArrowUp: -1 }[event.key];
   if (!step) return;
   event.preventDefault();

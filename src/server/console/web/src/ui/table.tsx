@@ -1,7 +1,7 @@
 import { ArrowDown, ArrowUp, ChevronLeft, ChevronRight } from "lucide-preact";
 import type { ComponentChildren } from "preact";
 import { useState } from "preact/hooks";
-import { formatCount } from "../format";
+import { containsText, formatCount } from "../format";
 import { IconButton } from "./button";
 import { Empty } from "./feedback";
 import { SearchField } from "./fields";
@@ -17,7 +17,7 @@ export interface Column<Row> {
   /** The name of the column's order, in a table whose rows are already `sorted`. */
   sortId?: string;
   align?: "right";
-  /** Hides the column on narrow screens. */
+  /** Hides the column on tablets. On phones, each row shows all its cells below each other. */
   optional?: boolean;
 }
 
@@ -92,7 +92,7 @@ export function Table<Row>(props: TableProps<Row>) {
   if (rows.length === 0 && empty) return <div class="table-frame">{empty}</div>;
 
   const matches = sortRows(
-    rows.filter((row) => search?.(row).toLowerCase().includes(filter.toLowerCase()) ?? true),
+    rows.filter((row) => !search || containsText(search(row), filter)),
     columns.find((column) => column.header === order?.header)?.sort,
     order?.descending,
   );
@@ -110,7 +110,7 @@ export function Table<Row>(props: TableProps<Row>) {
         </div>
       )}
       <div class="table-scroll" tabIndex={0}>
-        <table class="table" aria-label={label}>
+        <table class="table stacking" aria-label={label}>
           <thead>
             <tr>
               {columns.map((column) =>
@@ -142,7 +142,9 @@ export function Table<Row>(props: TableProps<Row>) {
             {matches.slice(start, end).map((row) => (
               <tr key={rowKey(row)}>
                 {columns.map((column) => (
-                  <td class={columnClass(column)}>{column.cell(row)}</td>
+                  <td class={columnClass(column)} data-label={column.header}>
+                    {column.cell(row)}
+                  </td>
                 ))}
               </tr>
             ))}

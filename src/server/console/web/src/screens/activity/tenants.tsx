@@ -3,7 +3,7 @@ import { useState } from "preact/hooks";
 import { ABSENT, describeFields, editFields, type Guard, type Stored } from "../../api/change";
 import { admin, adminStored } from "../../api/client";
 import type { Activity, RateLimit, Scope } from "../../api/schema";
-import { ALIAS, command, formatBytes, formatCount, visible } from "../../format";
+import { ALIAS, command, formatAmount, formatBytes, formatCount, visible } from "../../format";
 import { may } from "../../session";
 import {
   Async,
@@ -198,7 +198,7 @@ const NO_LIMIT: RateLimit = { requests: null, bandwidth: null };
 function describeLimit({ requests, bandwidth }: Partial<RateLimit>): string {
   return describeFields({
     "Requests per second": requests,
-    "Bandwidth in MiB per second": bandwidth && bandwidth / MIB,
+    "Bandwidth in MiB per second": bandwidth && formatAmount(bandwidth, MIB),
   });
 }
 
@@ -232,16 +232,21 @@ interface LimitProps {
 }
 
 function LimitDialog({ entry, shown = { value: NO_LIMIT }, listed }: LimitProps) {
+  const storedBandwidth = entry?.limit.bandwidth ?? null;
+  const mebibytes = storedBandwidth ? formatAmount(storedBandwidth, MIB) : "";
   const [fields, bind] = useFields({
     scope: entry?.scope ?? "user",
     name: entry?.name ?? "",
     requests: String(entry?.limit.requests ?? ""),
-    mebibytes: entry?.limit.bandwidth ? String(entry.limit.bandwidth / MIB) : "",
+    mebibytes,
   });
   const { scope, name } = fields;
   const limit: RateLimit = {
     requests: Number(fields.requests) || null,
-    bandwidth: Math.ceil(Number(fields.mebibytes) * MIB) || null,
+    bandwidth:
+      fields.mebibytes === mebibytes
+        ? storedBandwidth
+        : Math.ceil(Number(fields.mebibytes) * MIB) || null,
   };
   const flags = Object.entries(limit).flatMap(([key, value]) =>
     value ? [`--${key}`, String(value)] : [],

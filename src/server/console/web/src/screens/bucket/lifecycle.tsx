@@ -24,6 +24,7 @@ import {
   useCloseDialog,
   useQuery,
 } from "../../ui";
+import { useUnsaved } from "../../unsaved";
 import { option } from "../common/commands";
 import { useFields } from "../common/fields";
 import { EnabledStatus, Intro } from "../common/layout";
@@ -149,6 +150,13 @@ export function RuleDialog({
   const [tags, setTags] = useState(storedTags);
   const [expiration, setExpiration] = useState(stored ? expirationKind(stored) : "days");
   const [isReviewing, setReviewing] = useState(false);
+  // Each step has a form of its own, which knows nothing of the earlier input.
+  const [wasReviewed, setReviewed] = useState(false);
+  useUnsaved(wasReviewed);
+  const review = () => {
+    setReviewing(true);
+    setReviewed(true);
+  };
   const rule: Rule = {
     ...fields,
     tags,
@@ -188,7 +196,7 @@ export function RuleDialog({
           key="edit"
           submitLabel="Preview"
           disabled={describeActions(rule).length === 0}
-          onSubmit={() => setReviewing(true)}
+          onSubmit={review}
           onCancel={close}
         >
           <TextField label="Name" required maxLength={255} {...bind("id")} />

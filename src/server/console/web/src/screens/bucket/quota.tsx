@@ -1,7 +1,7 @@
 import { useState } from "preact/hooks";
 import { describeFields, editFields, type Guard, mapStored, type Stored } from "../../api/change";
 import { admin, adminStored } from "../../api/client";
-import { ALIAS, command, formatBytes, plural } from "../../format";
+import { ALIAS, command, formatAmount, formatBytes, plural } from "../../format";
 import { may } from "../../session";
 import { Async, Form, Select, TextField, useDraft, useQuery } from "../../ui";
 
@@ -13,6 +13,8 @@ const DEFAULT_UNIT = "GiB";
 interface Quota {
   size: string;
   objects: string;
+  /** The stored size limit, from which `size` can be a fraction of a byte away. */
+  bytes: number;
 }
 
 const bytesPer = (unit: string) => 1024 ** (UNITS.indexOf(unit) + 2);
@@ -22,15 +24,9 @@ function toBytes(size: string): number {
   return Math.ceil(Number(amount) * bytesPer(unit));
 }
 
-/** Returns the shortest text for which `toBytes` gives this number. */
 function formatSize(bytes: number): string {
   const unit = UNITS.findLast((name) => bytesPer(name) <= bytes) ?? "MiB";
-  const amount = bytes / bytesPer(unit);
-  for (let digits = 1; digits < 17; digits++) {
-    const text = `${Number(amount.toPrecision(digits))} ${unit}`;
-    if (toBytes(text) === bytes) return text;
-  }
-  return `${amount} ${unit}`;
+  return `${formatAmount(bytes, bytesPer(unit))} ${unit}`;
 }
 
 async function fetchQuota(bucket: string) {
@@ -38,6 +34,7 @@ async function fetchQuota(bucket: string) {
   const quota = mapStored(stored, ({ size, objects }): Quota => ({
     size: size ? formatSize(size) : "",
     objects: objects ? String(objects) : "",
+    bytes: size ?? 0,
   }));
   return { ...quota, used: stored.value.used };
 }
@@ -85,11 +82,15 @@ function QuotaForm({
         read: () => fetchQuota(bucket),
         describe: (fields) =>
           describeFields(fields, { size: "Size limit", objects: "Object limit" }),
-        write: ({ size, objects }, headers) =>
+        write: ({ size, objects, bytes }, headers) =>
           admin("PUT", "set-bucket-quota", {
             query: { bucket },
             headers,
-            json: { size: toBytes(size), objects: Number(objects), quotatype: "hard" },
+            json: {
+              size: size === formatSize(bytes) ? bytes : toBytes(size),
+              objects: Number(objects),
+              quotatype: "hard",
+            },
           }),
       }),
     );

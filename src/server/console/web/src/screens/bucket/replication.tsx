@@ -5,6 +5,7 @@ import type { BucketTarget, ResyncTarget, TargetStats } from "../../api/schema";
 import {
   ALIAS,
   command,
+  formatAmount,
   formatBytes,
   formatCount,
   formatDuration,
@@ -415,7 +416,7 @@ function RuleDialog(props: {
 }) {
   const { bucket, shown, stored, target } = props;
   const { rules } = shown.value;
-  const storedLimit = target?.bandwidthlimit ? String(target.bandwidthlimit / MIB) : "";
+  const storedLimit = target?.bandwidthlimit ? formatAmount(target.bandwidthlimit, MIB) : "";
   const [fields, bind] = useFields({
     id: stored?.id ?? "",
     priority: stored?.priority ?? String(Math.max(0, ...rules.map((rule) => +rule.priority)) + 1),

@@ -85,7 +85,7 @@ export function JobDialog({ title, onSubmit, successHref, children, ...form }: J
     }
     if (!state.open) return;
     close();
-    if (successHref) navigate(successHref);
+    if (successHref) navigate(successHref, { isGuarded: false });
     else if (route.value.path[0] === "objects")
       navigate(viewHref({ key: undefined, asOf: undefined }), { replace: true });
   };

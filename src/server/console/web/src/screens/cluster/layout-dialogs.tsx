@@ -3,7 +3,18 @@ import { describeFields } from "../../api/change";
 import { admin, adminStored } from "../../api/client";
 import type { LayoutPlan, LayoutSummary } from "../../api/schema";
 import { ALIAS, command, formatBytes, formatSentence, plural, visible } from "../../format";
-import { Checkbox, Dialog, FormDialog, Notice, Table, TextField, openDialog } from "../../ui";
+import {
+  Checkbox,
+  Dialog,
+  Facts,
+  Form,
+  FormDialog,
+  Notice,
+  Table,
+  TextField,
+  openDialog,
+  useCloseDialog,
+} from "../../ui";
 import { PasswordDialog } from "../common/secrets";
 
 const TARGETS_HINT = "Nodes as host:port, or drives as URLs or paths, separated by spaces.";
@@ -110,6 +121,7 @@ export function RemoveDialog({ target, force }: { target: string; force: boolean
 }
 
 export function PlanDialog(initial: { drain?: string; undrain?: string }) {
+  const close = useCloseDialog();
   const [drain, setDrain] = useState(initial.drain ?? "");
   const [undrain, setUndrain] = useState(initial.undrain ?? "");
   const [labels, setLabels] = useState("");
@@ -159,45 +171,57 @@ export function PlanDialog(initial: { drain?: string; undrain?: string }) {
             describe: describePlan,
             write: (_, headers) =>
               admin("POST", "layout/apply", { query: { force }, headers, json }),
-          })
+          }).then(close)
         }
       >
+        <Facts
+          items={[
+            ["Drains", visible(json.drain.join(", "))],
+            ["Undrains", visible(json.undrain.join(", "))],
+            ["Labels", visible(splitWords(labels).join(", "))],
+          ]}
+        />
         <Plan plan={plan} />
       </FormDialog>,
     );
   };
+  // This form stays open below the plan, so that cancelling the plan returns to its input.
   return (
-    <FormDialog
-      title="Plan a change"
-      submitLabel="Show plan"
-      command={layoutCommand("plan", ...flags)}
-      onSubmit={showPlan}
-    >
-      <p>Every plan fills all online drives, including spare ones, in proportion to their size.</p>
-      <TextField label="Drain" value={drain} onChange={setDrain} hint={TARGETS_HINT} />
-      <TextField label="Undrain" value={undrain} onChange={setUndrain} hint={TARGETS_HINT} />
-      <TextField
-        label="Labels"
-        value={labels}
-        onChange={setLabels}
-        pattern="\s*([^\s=]+=[^\s=]*(\s+|$))*"
-        hint="NODE=RACK or NODE=ZONE/RACK, separated by spaces."
-      />
-      <TextField
-        label="New width"
-        value={width}
-        onChange={setWidth}
-        pattern="\d{1,2}"
-        hint="The number of drives that store each object, from 2 to 16. Changing it rewrites all data."
-      />
-      <TextField
-        label="Parity"
-        value={parity}
-        onChange={setParity}
-        pattern="\d"
-        hint="Only with a new width. Leave it empty for the configured or default parity."
-      />
-    </FormDialog>
+    <Dialog title="Plan a change">
+      <Form
+        submitLabel="Show plan"
+        onCancel={close}
+        command={layoutCommand("plan", ...flags)}
+        onSubmit={showPlan}
+      >
+        <p>
+          Every plan fills all online drives, including spare ones, in proportion to their size.
+        </p>
+        <TextField label="Drain" value={drain} onChange={setDrain} hint={TARGETS_HINT} />
+        <TextField label="Undrain" value={undrain} onChange={setUndrain} hint={TARGETS_HINT} />
+        <TextField
+          label="Labels"
+          value={labels}
+          onChange={setLabels}
+          pattern="\s*([^\s=]+=[^\s=]*(\s+|$))*"
+          hint="NODE=RACK or NODE=ZONE/RACK, separated by spaces."
+        />
+        <TextField
+          label="New width"
+          value={width}
+          onChange={setWidth}
+          pattern="\d{1,2}"
+          hint="The number of drives that store each object, from 2 to 16. Changing it rewrites all data."
+        />
+        <TextField
+          label="Parity"
+          value={parity}
+          onChange={setParity}
+          pattern="\d"
+          hint="Only with a new width. Leave it empty for the configured or default parity."
+        />
+      </Form>
+    </Dialog>
   );
 }
 

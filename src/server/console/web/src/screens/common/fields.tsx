@@ -1,6 +1,6 @@
 import { useId, useState } from "preact/hooks";
 import { listBuckets } from "../../api/objects";
-import { visible } from "../../format";
+import { containsText, visible } from "../../format";
 import { Checkbox, SearchField, TextArea, TextField, useQuery } from "../../ui";
 import "./common.css";
 
@@ -37,7 +37,7 @@ export function Checklist({
   onChange,
 }: FieldProps<string[]> & { options: string[] }) {
   const [search, setSearch] = useState("");
-  const matches = options.filter((name) => name.toLowerCase().includes(search.toLowerCase()));
+  const matches = options.filter((name) => containsText(name, search));
   return (
     <fieldset class="checklist">
       <legend>{label}</legend>

@@ -1,5 +1,6 @@
 /** Shows and edits the relations between users, groups and policies. */
 
+import { Fragment } from "preact";
 import { useState } from "preact/hooks";
 import type { Guard } from "../../api/change";
 import { ALIAS, command, visible } from "../../format";
@@ -9,6 +10,7 @@ import { Async, Button, Card, FormDialog, openDialog, useQuery } from "../../ui"
 import { operands, option } from "../common/commands";
 import { Checklist } from "../common/fields";
 import { changePolicies, listPolicyNames, type Send } from "./api";
+import { DisabledGroupMark } from "./group-status";
 
 type Kind = "users" | "groups" | "policies";
 
@@ -40,7 +42,10 @@ export function NameLinks({
   return (
     <span class="name-links">
       {names.slice(0, limit).map((name) => (
-        <NameLink key={name} kind={kind} name={name} />
+        <Fragment key={name}>
+          <NameLink kind={kind} name={name} />
+          {kind === "groups" && <DisabledGroupMark name={name} />}
+        </Fragment>
       ))}
       {names.length > limit && <span class="muted">and {names.length - limit} more</span>}
     </span>

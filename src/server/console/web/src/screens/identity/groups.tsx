@@ -43,6 +43,7 @@ import {
   PoliciesCard,
   policyCommands,
 } from "./assignments";
+import { GroupStatus } from "./group-status";
 
 const listBuiltinUsers = async () =>
   (await listUserNames()).filter((name) => realmOf(name) === "builtin");
@@ -89,6 +90,7 @@ function GroupList() {
                 cell: ({ name }) => <NameLink kind="groups" name={name} />,
                 sort: (group) => group.name,
               },
+              { header: "Status", cell: ({ name }) => <GroupStatus name={name} /> },
               {
                 header: "Policies",
                 cell: (group) => <NameLinks kind="policies" names={group.policies} />,

@@ -5,6 +5,7 @@ import { admin, adminFetch, storedText } from "../../api/client";
 import { ALIAS, command, visible } from "../../format";
 import { href, navigate, route } from "../../router";
 import { may } from "../../session";
+import { useUnsaved } from "../../unsaved";
 import {
   Async,
   Button,
@@ -205,6 +206,7 @@ function PolicyPage({ name, template }: { name?: string; template?: string }) {
 function PolicyDraft({ existingName, stored }: { existingName?: string; stored: Stored<string> }) {
   const [name, setName] = useState(existingName ?? "");
   const { shown, draft, isEdited, setDraft } = useDraft(stored);
+  useUnsaved(!existingName && name !== "");
   // The command would replace an existing policy.
   const isTaken = useQuery<string[]>(
     async () => (existingName ? [] : listPolicyNames()),
@@ -223,7 +225,7 @@ function PolicyDraft({ existingName, stored }: { existingName?: string; stored: 
           write: (_, condition) => send(condition),
         })
       : createNew("A policy", send));
-    navigate(href("identity/policies"));
+    navigate(href("identity/policies"), { isGuarded: false });
   };
   if (!may("admin:CreatePolicy")) return <CodeBlock text={stored.value} />;
   return (

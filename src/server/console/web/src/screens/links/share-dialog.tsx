@@ -1,5 +1,6 @@
 import { useState } from "preact/hooks";
-import type { ObjectRef } from "../../api/objects";
+import { hasStatus } from "../../api/error";
+import { headObject, type ObjectRef } from "../../api/objects";
 import type { LinkKind } from "../../api/schema";
 import { command, formatDate, formatDuration } from "../../format";
 import { may, type Scope, session } from "../../session";
@@ -49,6 +50,9 @@ export function ShareDialog({ target }: { target: ObjectRef }) {
   const lifetimes = [...LIFETIMES_SECS.filter((secs) => secs < maxSecs), maxSecs];
 
   const submit = async () => {
+    // A link has no key for an SSE-C object.
+    if (!isFolder)
+      await headObject(target).catch((error) => hasStatus(error, 400) && Promise.reject(error));
     const link = await createLink({ kind, bucket, key, versionId, description }, Number(lifetime));
     openDialog(<CreatedLinkDialog {...link} />);
   };

@@ -1,7 +1,7 @@
 /** Restore, undelete, delete, copy, move and rename. This module loads on demand. */
 import { useState } from "preact/hooks";
 import { buildRequests, type Selection } from "../../api/bulk";
-import { command } from "../../format";
+import { command, formatDate, parseShownTime } from "../../format";
 import { route } from "../../router";
 import { Checkbox, TextField } from "../../ui";
 import { PreviewDialog } from "../bulk/preview-dialog";
@@ -11,13 +11,13 @@ export { CopyDialog, RenameDialog } from "./copy-dialogs";
 export { DeleteDialog } from "./delete-dialog";
 
 /** Returns a time in Unix ms, which is NaN while it is unset, and the properties of its field. */
-function useTimeField(initial = "") {
+function useTimeField(parse: (text: string) => number, initial = "") {
   const [state, setState] = useState(() => {
     const time = Date.parse(initial);
     const local = new Date(time - new Date(time).getTimezoneOffset() * 60_000);
     return { time, value: Number.isNaN(time) ? "" : local.toISOString().slice(0, 19) };
   });
-  const onChange = (value: string) => setState({ value, time: Date.parse(value) });
+  const onChange = (value: string) => setState({ value, time: parse(value) });
   return [state.time, { type: "datetime-local", step: 1, value: state.value, onChange }] as const;
 }
 
@@ -25,8 +25,11 @@ function undoCommands({ bucket, entries }: Selection, ...flags: (string | false)
   return entries.map(({ key }) => command("undo", ...flags, cliPath(bucket, key))).join("\n");
 }
 
-export function RestoreDialog(selection: Selection) {
-  const [timeMs, field] = useTimeField(route.value.query.asOf);
+export function RestoreDialog({
+  time = route.value.query.asOf,
+  ...selection
+}: Selection & { time?: string }) {
+  const [timeMs, field] = useTimeField(parseShownTime, time);
   const [keepNew, setKeepNew] = useState(false);
   const flag = timeMs >= 0 && `--to=${new Date(timeMs).toISOString()}`;
   return (
@@ -36,7 +39,16 @@ export function RestoreDialog(selection: Selection) {
       command={flag ? undoCommands(selection, flag, keepNew && "--keep-new") : undefined}
       requests={flag ? buildRequests(selection, { type: "restore", timeMs, keepNew }) : []}
     >
-      <TextField label="Local date and time" required {...field} />
+      <TextField
+        label="Local date and time"
+        required
+        hint={
+          flag
+            ? `Keeps the changes up to and including ${formatDate(timeMs, { exact: true })}.`
+            : "Keeps the changes up to and including that second."
+        }
+        {...field}
+      />
       <Checkbox
         label="Keep objects that were created later"
         checked={keepNew}
@@ -47,7 +59,7 @@ export function RestoreDialog(selection: Selection) {
 }
 
 export function UndeleteDialog(selection: Selection) {
-  const [time, field] = useTimeField();
+  const [time, field] = useTimeField(Date.parse);
   const sinceMs = time > 0 ? time : 0;
   const flag = sinceMs > 0 && `--since=${new Date(sinceMs).toISOString()}`;
   return (

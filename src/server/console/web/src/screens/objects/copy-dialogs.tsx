@@ -207,6 +207,10 @@ export function CopyDialog({
     <JobDialog title={`${verb} ${describeSelection(selection)}`} submitLabel={verb} {...form}>
       <TextField
         label="Destination bucket"
+        hint={
+          targetBucket !== selection.bucket &&
+          "Objects get this bucket's default encryption, and do not keep an SSE-KMS key."
+        }
         list="bucket-names"
         required
         value={targetBucket}

@@ -3,7 +3,7 @@ import { Download, Link, Pencil, X } from "lucide-preact";
 import type { ComponentChildren } from "preact";
 import { useLayoutEffect, useRef } from "preact/hooks";
 import { USER_METADATA_PREFIX } from "../../api/copy";
-import { hasStatus } from "../../api/error";
+import { errorMessage, hasStatus } from "../../api/error";
 import { activeRetention } from "../../api/lock";
 import { decodeHeader } from "../../api/metadata";
 import { headObject, type ObjectHead, type ObjectRef } from "../../api/objects";
@@ -131,12 +131,7 @@ function Overview({ object }: { object: ObjectRef }) {
     return <Empty title="Object not found">If it was deleted, look for it under Versions.</Empty>;
   }
   if (hasStatus(query.error, 400)) {
-    return (
-      <Empty title="Object not readable">
-        If it is encrypted with SSE-C, use a client that has its key to read it or to change its
-        metadata.
-      </Empty>
-    );
+    return <Empty title="Object not readable">{errorMessage(query.error)}</Empty>;
   }
   return (
     <Async query={query}>

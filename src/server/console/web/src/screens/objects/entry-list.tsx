@@ -61,7 +61,9 @@ export function EntryList({ listing, prefix, selection, ...props }: EntryListPro
     [listing.entries, order],
   );
   const { ref, start, end } = useVisibleRows(rows.length);
-  const lastToggled = useRef(0);
+  // A key, because further pages can add folders above it.
+  const lastToggled = useRef("");
+  const folderCount = useMemo(() => rows.filter(({ kind }) => kind === "folder").length, [rows]);
   useEffect(() => {
     if (end === rows.length) listing.loadMore();
   }, [end, listing.entries]);
@@ -80,9 +82,14 @@ export function EntryList({ listing, prefix, selection, ...props }: EntryListPro
     const folder = entry.deleted ? FolderX : Folder;
     const Icon = { folder, deleteMarker: FileX, object: fileType(entry.key).icon }[entry.kind];
     const toggle = ({ shiftKey }: MouseEvent) => {
-      const anchor = shiftKey ? lastToggled.current : index;
+      const anchor = shiftKey
+        ? Math.max(
+            0,
+            rows.findIndex(({ key }) => key === lastToggled.current),
+          )
+        : index;
       select(rows.slice(Math.min(anchor, index), Math.max(anchor, index) + 1), !selected);
-      lastToggled.current = index;
+      lastToggled.current = entry.key;
     };
     return (
       <tr
@@ -169,9 +176,12 @@ export function EntryList({ listing, prefix, selection, ...props }: EntryListPro
       <div class="table-footer">
         <span class="grow">
           {listing.truncated
-            ? `First ${formatCount(rows.length)} items. Scroll for more.`
+            ? `First ${formatCount(rows.length)} items. Scroll for more${props.searching ? "" : " objects and folders"}.`
             : plural(rows.length, "item")}
         </span>
+        {!order && listing.pageCount > 1 && folderCount > 0 && folderCount < rows.length && (
+          <span>{plural(folderCount, "folder")} at the top</span>
+        )}
         {props.searching && <span>Searched {plural(listing.scanned, "key")}</span>}
         {order && listing.truncated && <strong>Only the loaded items are sorted.</strong>}
       </div>

@@ -16,9 +16,15 @@ import {
 } from "lucide-preact";
 import { missingBucket } from "../../api/client";
 import { hasStatus } from "../../api/error";
-import { type Entry, listAsOf, listObjects, listWithDeleted } from "../../api/listing";
+import {
+  type Entry,
+  listAsOf,
+  listObjects,
+  listSpellings,
+  listWithDeleted,
+} from "../../api/listing";
 import { folderOf, type FolderRef } from "../../api/objects";
-import { visible } from "../../format";
+import { containsText, visible } from "../../format";
 import { allowedTabs } from "../../navigation";
 import { href, navigate, route } from "../../router";
 import { may } from "../../session";
@@ -150,16 +156,17 @@ function FolderContents({ folder }: { folder: FolderRef }) {
   const recursive = Boolean(deep && search);
 
   const query = useListing(
-    (signal) => {
-      const options = { bucket, prefix: recursive ? prefix : prefix + search, recursive, signal };
-      if (asOf) return listAsOf(options, Date.parse(asOf));
-      return deleted ? listWithDeleted(options) : listObjects(options);
-    },
+    (signal) =>
+      listSpellings(recursive ? "" : search, (start) => {
+        const options = { bucket, prefix: prefix + start, recursive, signal };
+        if (asOf) return listAsOf(options, Date.parse(asOf));
+        return deleted ? listWithDeleted(options) : listObjects(options);
+      }),
     [search, recursive, deleted, asOf],
     ({ kind, key }) => {
       const isFolderMarker = kind !== "folder" && key.endsWith("/");
       if (isFolderMarker || (kind === "deleteMarker" && !deleted)) return false;
-      return !recursive || key.slice(prefix.length).toLowerCase().includes(search.toLowerCase());
+      return !recursive || containsText(key.slice(prefix.length), search);
     },
   );
 

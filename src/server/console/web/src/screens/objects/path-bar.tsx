@@ -41,17 +41,25 @@ export function Breadcrumbs({ folder, root = "", query }: BreadcrumbsProps) {
 export function PathBar({ folder, query }: BreadcrumbsProps) {
   const [editing, setEditing] = useState(false);
   const input = useRef<HTMLInputElement>(null);
+  const bar = useRef<HTMLDivElement>(null);
+  const returnsFocus = useRef(false);
   useLayoutEffect(() => {
+    if (returnsFocus.current) bar.current?.querySelector("button")?.focus();
+    returnsFocus.current = false;
     input.current?.focus();
     input.current?.select();
   }, [editing]);
 
-  const onKeyDown = ({ key }: KeyboardEvent) => {
-    if (key === "Enter") navigate(pathHref(input.current?.value ?? ""));
-    if (key === "Enter" || key === "Escape") setEditing(false);
+  const onKeyDown = (event: KeyboardEvent) => {
+    if (event.key !== "Enter" && event.key !== "Escape") return;
+    // Enter would also press the button that gets the focus.
+    event.preventDefault();
+    if (event.key === "Enter") navigate(pathHref(input.current?.value ?? ""));
+    returnsFocus.current = true;
+    setEditing(false);
   };
   return (
-    <div class="path-bar">
+    <div ref={bar} class="path-bar">
       {editing ? (
         <input
           ref={input}

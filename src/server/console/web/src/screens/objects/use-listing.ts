@@ -15,7 +15,7 @@ export interface Listing extends ListPage {
   loadMore: () => Promise<void>;
 }
 
-/** Loads the first page of a listing, and further pages on demand. */
+/** Loads the first page of a listing, and further pages on demand. Folders come first. */
 export function useListing(
   list: (signal: AbortSignal) => AsyncGenerator<ListPage, void>,
   dependencies: unknown[],
@@ -31,10 +31,9 @@ export function useListing(
 
     async function appendPage() {
       const { entries = [], truncated = false } = (await pages.next()).value ?? {};
-      const foldersFirst = entries
-        .filter(filter)
+      listing.entries = listing.entries
+        .concat(entries.filter(filter))
         .sort((a, b) => Number(b.kind === "folder") - Number(a.kind === "folder"));
-      listing.entries = listing.entries.concat(foldersFirst);
       listing.truncated = truncated;
       listing.scanned += entries.length;
       listing.pageCount++;

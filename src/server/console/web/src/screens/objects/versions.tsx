@@ -1,16 +1,28 @@
-import { Download, Trash2 } from "lucide-preact";
+import { CalendarClock, Download, History, Trash2 } from "lucide-preact";
 import { useState } from "preact/hooks";
 import type { Condition } from "../../api/change";
 import { s3 } from "../../api/client";
 import { copyObject } from "../../api/copy";
 import { hasStatus } from "../../api/error";
 import { type Entry, findObject, listVersionsOfKey } from "../../api/listing";
-import { IF_MODIFIED_AT, type ObjectRef } from "../../api/objects";
+import { folderOf, IF_MODIFIED_AT, type ObjectRef } from "../../api/objects";
 import { fetchVersioning, IF_VERSIONED, permanentLossReason } from "../../api/versioning";
 import { command, formatBytes, formatDate } from "../../format";
-import { route } from "../../router";
+import { navigate, route } from "../../router";
 import { may } from "../../session";
-import { Async, Badge, Button, confirmAction, Empty, Menu, runAction, Time, toast } from "../../ui";
+import {
+  Async,
+  Badge,
+  Button,
+  confirmAction,
+  Empty,
+  Menu,
+  openDialog,
+  runAction,
+  showError,
+  Time,
+  toast,
+} from "../../ui";
 import { downloadObject } from "./downloads";
 import { cliPath, displayName, viewHref } from "./paths";
 import { useListing } from "./use-listing";
@@ -69,6 +81,13 @@ async function restore(version: ObjectRef): Promise<void> {
   });
 }
 
+/** Offers to restore the folder of a version to the moment at which that version was written. */
+async function restoreFolder(bucket: string, { key, modified }: Entry): Promise<void> {
+  const { RestoreDialog } = await import("./bulk-dialogs");
+  const entries = [{ kind: "folder" as const, key: folderOf(key) }];
+  openDialog(<RestoreDialog bucket={bucket} entries={entries} time={modified} />);
+}
+
 export function Versions({ object: { bucket, key } }: { object: ObjectRef }) {
   const query = useListing((signal) => listVersionsOfKey({ bucket, prefix: key, signal }), []);
   return (
@@ -103,6 +122,8 @@ function VersionRow({ bucket, entry }: { bucket: string; entry: Entry }) {
   const isMarker = entry.kind === "deleteMarker";
   const isReadable =
     !isMarker && (may("s3:GetObjectVersion", version) || (latest && may("s3:GetObject", version)));
+  const scope = folderOf(key) ? "folder" : "bucket";
+  const hasHistory = versionId !== "null" || !latest;
   const [busy, setBusy] = useState(false);
   const run = async (action: () => Promise<void>) => {
     setBusy(true);
@@ -112,7 +133,7 @@ function VersionRow({ bucket, entry }: { bucket: string; entry: Entry }) {
   const confirmDelete = () =>
     confirmAction({
       title: `Delete a version of ${displayName(key)}`,
-      message: `The version from ${formatDate(modified)} will be deleted. This cannot be undone.`,
+      message: `The version from ${formatDate(modified, { exact: true })} will be deleted. This cannot be undone.`,
       submitLabel: "Delete version",
       command: command(
         "rm",
@@ -126,10 +147,10 @@ function VersionRow({ bucket, entry }: { bucket: string; entry: Entry }) {
     <li class="row">
       <div class="grow">
         {!isReadable ? (
-          <Time value={modified} />
+          <Time exact value={modified} />
         ) : (
           <a href={viewHref({ version: versionId, tab: undefined })}>
-            <Time value={modified} />
+            <Time exact value={modified} />
           </a>
         )}
         <div class="small muted truncate" title={versionId}>
@@ -155,6 +176,20 @@ function VersionRow({ bucket, entry }: { bucket: string; entry: Entry }) {
             label: "Download",
             icon: Download,
             onSelect: () => downloadObject(version),
+          },
+          hasHistory && {
+            label: `View ${scope} at this version's time`,
+            icon: CalendarClock,
+            onSelect: () =>
+              navigate(
+                viewHref({ asOf: modified, key: undefined, version: undefined, tab: undefined }),
+              ),
+          },
+          hasHistory && {
+            label: `Restore ${scope} to this version's time`,
+            icon: History,
+            hidden: !may("s3:GetObjectVersion", version) || !may("s3:PutObject", version),
+            onSelect: () => restoreFolder(bucket, entry).catch(showError),
           },
           {
             label: "Delete version",

@@ -1,7 +1,7 @@
 import { CalendarClock, FileX, RefreshCw, X } from "lucide-preact";
 import { useLayoutEffect, useRef, useState } from "preact/hooks";
 import type { FolderRef } from "../../api/objects";
-import { formatDate } from "../../format";
+import { formatDate, parseShownTime } from "../../format";
 import { navigate, type QueryParameters, route } from "../../router";
 import { may } from "../../session";
 import {
@@ -20,7 +20,8 @@ import { viewHref } from "./paths";
 const SEARCH_DEBOUNCE_MS = 200;
 
 function changeView(changes: QueryParameters): void {
-  navigate(viewHref(changes), { replace: true });
+  // The details panel, with its forms, stays unless its key changes.
+  navigate(viewHref(changes), { replace: true, isGuarded: "key" in changes });
 }
 
 /** The controls that select which entries of a folder are listed. */
@@ -93,7 +94,11 @@ function AsOfDialog() {
       title="View as of a date"
       submitLabel="View"
       onSubmit={() =>
-        changeView({ asOf: new Date(time).toISOString(), key: undefined, version: undefined })
+        changeView({
+          asOf: new Date(parseShownTime(time)).toISOString(),
+          key: undefined,
+          version: undefined,
+        })
       }
     >
       <TextField
@@ -103,7 +108,7 @@ function AsOfDialog() {
         required
         value={time}
         onChange={setTime}
-        hint="Lists the versions that were current at that time. Subfolders are always listed."
+        hint="Lists the versions that were current at the end of that second. Subfolders are always listed."
       />
     </FormDialog>
   );

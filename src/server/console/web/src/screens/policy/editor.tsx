@@ -125,6 +125,15 @@ function PolicyForm({ value, onChange, bucket }: EditorProps) {
   );
 }
 
+/** On a closed list, each arrow or letter would select an option, and so grant its action. */
+function openInsteadOfSelecting(event: KeyboardEvent): void {
+  const { key, target, ctrlKey, metaKey, altKey } = event;
+  const selects = /^(\S|Arrow.+|Page.+|Home|End)$/.test(key) && !ctrlKey && !metaKey && !altKey;
+  if (!selects || !(target instanceof HTMLSelectElement) || !target.showPicker) return;
+  event.preventDefault();
+  target.showPicker();
+}
+
 interface StatementProps {
   title: string;
   statement: Statement;
@@ -164,12 +173,14 @@ function StatementForm({
           value={Sid ?? ""}
           onChange={(id) => onChange({ Sid: id || undefined })}
         />
-        <Select
-          label="Add an action"
-          options={[{ value: "", label: "Select…" }, ...toOptions(actions)]}
-          value=""
-          onChange={(action) => onChange({ Action: [...asList(Action), action] })}
-        />
+        <div onKeyDown={openInsteadOfSelecting}>
+          <Select
+            label="Add an action"
+            options={[{ value: "", label: "Select…" }, ...toOptions(actions)]}
+            value=""
+            onChange={(action) => onChange({ Action: [...asList(Action), action] })}
+          />
+        </div>
       </div>
       <div class="field-columns">
         {hasPrincipal && (
