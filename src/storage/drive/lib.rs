@@ -63,7 +63,7 @@ pub use distribution::ObjectDistribution;
 pub use encryption::Secret;
 pub use engine::{
     DamagePolicy, IndexRange, Limits, LocalDrive, Loss, MIN_DRIVE_BYTES, NEARLY_FULL_PERCENT,
-    Options, RebuildState, Stats, UnreadableBlocks, used_percent,
+    Options, RebuildState, Stats, UnreadableBlocks, min_free_bytes, used_percent,
 };
 pub use erasure::FrameFormat;
 pub use failpoint::Failpoints;

@@ -80,5 +80,5 @@ pub use local::LocalDrive;
 pub use loss::Loss;
 pub use options::{DamagePolicy, Limits, Options};
 pub use salvage::{IndexRange, UnreadableBlocks};
-pub use sizing::MIN_DRIVE_BYTES;
+pub use sizing::{MIN_DRIVE_BYTES, min_free_bytes};
 pub use stats::{NEARLY_FULL_PERCENT, Stats, used_percent};

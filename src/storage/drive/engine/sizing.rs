@@ -21,6 +21,11 @@ const SCARCE_FREE_BYTES: u64 = 2 << 30;
 /// Minimum length of the segments on a disk that is about to fill up, unless it is small.
 const SCARCE_SEGMENT_LEN: u64 = 16 << 20;
 
+/// Returns the free space below which a drive on a file system of `disk_len` bytes is full.
+pub fn min_free_bytes(disk_len: u64) -> u64 {
+    (disk_len / 50).min(MIN_FREE_BYTES)
+}
+
 /// Computes sizes for one disk. All values are in bytes.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Sizing {
@@ -65,7 +70,7 @@ impl Sizing {
 
     /// Returns the free space below which the drive is full.
     pub(super) fn min_free(self) -> u64 {
-        (self.disk_len / 50).min(MIN_FREE_BYTES)
+        min_free_bytes(self.disk_len)
     }
 
     /// Returns how much log a memtable may cover. Garbage in that part cannot be collected.

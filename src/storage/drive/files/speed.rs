@@ -19,8 +19,13 @@ use super::inspect::{PROBE_PREFIX, TMP, open_root};
 /// # Errors
 ///
 /// Fails if `len` exceeds half of the free space, which clients need, if another test is running,
-/// or on I/O errors.
-pub fn measure_speed(path: &Path, len: u64, block: &[u8]) -> io::Result<(Duration, Duration)> {
+/// once `is_stopped` returns true, or on I/O errors.
+pub fn measure_speed(
+    path: &Path,
+    len: u64,
+    block: &[u8],
+    is_stopped: &dyn Fn() -> bool,
+) -> io::Result<(Duration, Duration)> {
     let root = open_root(path).map_err(|found| io::Error::other(found.to_string()))?;
     let space = rustix::fs::fstatvfs(&root)?;
     if len > space.f_bavail.saturating_mul(space.f_frsize) / 2 {
@@ -36,15 +41,23 @@ pub fn measure_speed(path: &Path, len: u64, block: &[u8]) -> io::Result<(Duratio
     // Unlink the file now, so that its space is freed even if the process crashes.
     fs_util::remove_file(&tmp, &name)?;
     Ok((
-        time_write(&writer, len, block)?,
-        time_read(&reader?, len, block.len())?,
+        time_write(&writer, len, block, is_stopped)?,
+        time_read(&reader?, len, block.len(), is_stopped)?,
     ))
 }
 
-fn time_write(file: &OwnedFd, len: u64, block: &[u8]) -> Result<Duration, Errno> {
+fn time_write(
+    file: &OwnedFd,
+    len: u64,
+    block: &[u8],
+    is_stopped: &dyn Fn() -> bool,
+) -> Result<Duration, Errno> {
     let started = Instant::now();
     let mut offset = 0;
     while offset < len {
+        if is_stopped() {
+            return Err(Errno::CANCELED);
+        }
         let remaining = usize::try_from(len - offset).unwrap_or(usize::MAX);
         let chunk = block.get(..remaining).unwrap_or(block);
         if chunk.is_empty() {
@@ -63,11 +76,19 @@ fn time_write(file: &OwnedFd, len: u64, block: &[u8]) -> Result<Duration, Errno>
     }
 }
 
-fn time_read(file: &OwnedFd, len: u64, block_len: usize) -> Result<Duration, Errno> {
+fn time_read(
+    file: &OwnedFd,
+    len: u64,
+    block_len: usize,
+    is_stopped: &dyn Fn() -> bool,
+) -> Result<Duration, Errno> {
     let started = Instant::now();
     let mut offset = 0;
     let mut block = vec![0; block_len];
     while offset < len {
+        if is_stopped() {
+            return Err(Errno::CANCELED);
+        }
         match rustix::io::pread(file, &mut block, offset) {
             Ok(0) => return Err(Errno::IO),
             Ok(read) => offset += read as u64,
@@ -88,11 +109,12 @@ mod tests {
         let dir = TempDir::new();
         let root = open_root(dir.path()).unwrap();
         fs_util::make_directory(&root, TMP).unwrap();
-        let (write, read) = measure_speed(dir.path(), 100_001, &[7; 4096]).unwrap();
+        let (write, read) = measure_speed(dir.path(), 100_001, &[7; 4096], &|| false).unwrap();
         assert!(write > Duration::ZERO && read > Duration::ZERO);
         assert_eq!(dir.listing(), ["tmp"]);
-        assert!(measure_speed(dir.path(), 1, &[]).is_err());
-        assert!(measure_speed(dir.path(), u64::MAX, &[7]).is_err());
+        assert!(measure_speed(dir.path(), 1, &[], &|| false).is_err());
+        assert!(measure_speed(dir.path(), 1, &[7], &|| true).is_err());
+        assert!(measure_speed(dir.path(), u64::MAX, &[7], &|| false).is_err());
         assert_eq!(dir.listing(), ["tmp"]);
     }
 }
