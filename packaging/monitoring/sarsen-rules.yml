@@ -62,6 +62,16 @@ groups:
     for: 10m
     labels: {severity: warning}
     annotations: {summary: "Drive {{ $labels.server }}{{ $labels.drive }} is nearly full"}
+  - alert: SarsenSpaceRunningOut
+    expr: min(sarsen_cluster_capacity_time_left_seconds and sarsen_cluster_capacity_growth_period_seconds >= 86400) < 14 * 86400
+    for: 1h
+    labels: {severity: warning}
+    annotations: {summary: "The first drive is full in {{ $value | humanizeDuration }}"}
+  - alert: SarsenSpaceAlmostGone
+    expr: min(sarsen_cluster_capacity_time_left_seconds) < 12 * 3600
+    for: 5m
+    labels: {severity: critical}
+    annotations: {summary: "The first drive is full in {{ $value | humanizeDuration }}"}
   - alert: SarsenBucketNearQuota
     expr: max by (bucket) (sarsen_bucket_quota_used_bytes / minio_bucket_quota_total_bytes > 0.9 or sarsen_bucket_quota_used_objects / sarsen_bucket_quota_total_objects > 0.9)
     for: 15m

@@ -1,5 +1,6 @@
 //! Decides what a deployment can serve, how many more failures it tolerates, and whether a node may
-//! stop.
+//! stop. It also computes the [usable space](usable_space), and for how long that
+//! [lasts](forecast()).
 //!
 //! [`assess`] is the only such decision. Probes, metrics, `admin info`, the advisor, the fault map
 //! and the gates of rollouts all read its result. A question about another situation, such as a
@@ -31,16 +32,22 @@
 
 mod assessment;
 mod cluster;
+mod forecast;
+mod history;
 mod metrics;
 mod raft;
 mod rows;
 mod set;
+mod space;
 mod stop;
 #[cfg(test)]
 mod tests;
 
 pub use assessment::{Health, Uncertainty, WriteBlocker, assess};
 pub use cluster::{Cluster, DriveState, NodeReport, Observer};
+pub use forecast::{TIME_LEFT_MAX_SECS, forecast};
+pub use history::{History, Sample};
 pub use rows::{LayoutRows, drives_to_read};
 pub use set::SetHealth;
+pub use space::{FileSystem, UsableSpace, usable_space};
 pub use stop::{NodeRisk, StopBlocker};

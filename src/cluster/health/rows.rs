@@ -1,4 +1,4 @@
-//! The distinct rows of a layout, and the capacity that follows from them.
+//! The distinct rows of a layout.
 //!
 //! Slices of drive properties are indexed by drive number. A drive beyond their end is offline.
 
@@ -50,8 +50,6 @@ struct DriveUse {
     node: NodeId,
     /// See [`Layout::domains`].
     domains: [u32; 3],
-    /// Its slots at the current width.
-    slots: u64,
     holds_data: bool,
     rebuilds_slots: bool,
     is_drained: bool,
@@ -147,7 +145,6 @@ impl LayoutRows {
                 for (drive, state) in &positions {
                     sets.push(layout.address_of(*drive).0);
                     if let Some(drive) = drives.get_mut(drive.index()) {
-                        drive.slots += slots;
                         drive.holds_data = true;
                         drive.rebuilds_slots |= *state == PositionState::Rebuilding;
                     }
@@ -278,26 +275,6 @@ impl LayoutRows {
         let current = self.rows.iter().filter(|row| row.slots > 0);
         let all = current.map(|row| row.tolerance(parity, DriveMask::all(row.geometry.drives())));
         self.omit_unlabeled(all.reduce(Tolerance::intersect).unwrap_or_default())
-    }
-
-    /// Returns for each row the bytes that fit into one position, and the number of its drives whose
-    /// `space` is known. A drive's space is divided equally among its slots, and the smallest part
-    /// limits the row. Omits the previous rows.
-    pub fn space_by_row(
-        &self,
-        space: impl Fn(DriveNumber) -> Option<u64>,
-    ) -> impl Iterator<Item = (u64, usize)> {
-        let space = Vec::from_iter(DriveNumber::all().take(self.drives.len()).map(space));
-        self.rows
-            .iter()
-            .filter(|row| row.slots > 0)
-            .map(move |row| {
-                let parts = Vec::from_iter(row.drives().filter_map(|drive| {
-                    let bytes = u128::from((*space.get(drive.index())?)?) * u128::from(row.slots);
-                    u64::try_from(bytes.checked_div(self.drive(drive).slots.into())?).ok()
-                }));
-                (parts.iter().copied().min().unwrap_or(0), parts.len())
-            })
     }
 
     /// Returns whether all rows lie within one numbered set, so that these fail independently.

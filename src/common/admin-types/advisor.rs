@@ -9,18 +9,22 @@ use serde::{Deserialize, Serialize};
 pub struct Report {
     /// Whether no finding is more severe than a notice.
     pub healthy: bool,
+    /// What the notices take away from that, such as `79% full`. Each can follow "Healthy, but".
+    #[serde(default)]
+    pub caveats: Vec<String>,
     /// The findings, most severe first. Those of one check are adjacent.
     pub findings: Vec<Finding>,
 }
 
 impl Report {
     /// Sorts the findings, and derives [`Self::healthy`] from them.
-    pub fn new(mut findings: Vec<Finding>) -> Self {
+    pub fn new(mut findings: Vec<Finding>, caveats: Vec<String>) -> Self {
         findings.sort_by_key(|finding| (finding.severity, finding.check));
         Self {
             healthy: findings
                 .iter()
                 .all(|finding| finding.severity == Severity::Notice),
+            caveats,
             findings,
         }
     }
@@ -169,6 +173,10 @@ checks! {
         "Postpone maintenance. `sarsen admin jobs` shows the progress.";
     DriveFilling, "drive-filling", Warning,
         "Delete objects or old versions, or add drives.";
+    SpaceRunningOut, "space-running-out", Warning,
+        "Add drives, delete objects or old versions, or stop what is writing to the drives.";
+    SpaceLow, "space-low", Notice,
+        "Plan to add drives, or remove old versions and other programs' files.";
     DriveSlow, "drive-slow", Warning,
         "Check the drive's load and SMART data. Replace it if only this drive is slow.";
     ReprotectionBlocked, "reprotection-blocked", Warning,

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::capacity::Capacity;
 use crate::info::{FaultTolerance, Tolerance};
 
 /// The response of `GET fault-tolerance`. Status and tolerances include the assumed failures.
@@ -25,12 +26,32 @@ pub struct FaultMap {
     pub state_age_secs: u64,
     /// The size of the online drives, excluding `STANDARD` parity.
     pub usable_bytes: u64,
-    /// Their free space, excluding `STANDARD` parity.
+    /// How much of that can be written before the first drive is full.
     pub usable_free_bytes: u64,
+    /// These figures with the forecast. `None` if no drive is online.
+    pub capacity: Option<Capacity>,
+    /// What a read of the requested key finds. `None` without a key.
+    pub object: Option<ObjectState>,
     /// All nodes.
     pub nodes: Vec<MapNode>,
     /// All drives, in groups of the layout's width. The last group may be smaller.
     pub sets: Vec<MapSet>,
+}
+
+/// What a read of a key finds.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+#[serde(rename_all = "camelCase")]
+pub enum ObjectState {
+    /// An object.
+    Stored,
+    /// A delete marker, which may hide older versions.
+    DeleteMarker,
+    /// No version.
+    Missing,
+    /// The read fails.
+    #[serde(other)]
+    Unreadable,
 }
 
 /// A node in the map.
@@ -42,6 +63,9 @@ pub struct MapNode {
     pub address: String,
     /// Whether the node is reachable.
     pub online: bool,
+    /// Whether it may be switched off, because its drives are drained.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub unused: bool,
     /// Whether it is a Raft voter.
     pub voter: bool,
     /// Whether it is the Raft leader.
@@ -55,7 +79,7 @@ pub struct MapNode {
 #[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
 #[serde(default, rename_all = "camelCase")]
 pub struct MapSet {
-    /// The number of the set, from 0.
+    /// The number of the set, from 0. The client and the console count from 1.
     pub set: u16,
     /// Data shards of the `STANDARD` storage class.
     pub data: usize,
@@ -93,10 +117,14 @@ pub struct MapDrive {
     /// Whether the layout assigns no slot to it, so that its failure affects no object.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub unused: bool,
+    /// Whether it is drained, so that it may be unplugged.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub drained: bool,
     /// Its part of the size of its file system, or 0 if unknown.
     pub total_bytes: u64,
     /// Its part of the free space.
     pub free_bytes: u64,
-    /// Whether it has a record of the requested key. `None` if it is offline or lacks the slot.
+    /// Whether it has a record of the requested key, unless that key is missing.
+    /// `None` if it is offline or lacks the slot.
     pub holds_object: Option<bool>,
 }

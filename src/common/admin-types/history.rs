@@ -17,6 +17,9 @@ pub struct MetricsHistory {
     pub series: BTreeMap<String, Vec<Option<f64>>>,
     /// The nodes whose samples are missing from the sums.
     pub unreachable: Vec<String>,
+    /// The nodes that are missing from the first sums, because they have started since. Each has
+    /// the time of its first sample. Drives and space are complete without them.
+    pub started: BTreeMap<String, u64>,
 }
 
 /// The mean values of one node's metrics over an interval.
@@ -25,7 +28,7 @@ pub struct MetricsHistory {
 pub struct MetricsSample {
     /// The start of the interval, in Unix seconds.
     pub time_secs: u64,
-    /// Rates per second and gauges, by name. All can be summed over nodes.
+    /// Rates per second and gauges, by name. All but those of the cluster can be summed.
     pub values: BTreeMap<String, f64>,
 }
 
@@ -36,8 +39,9 @@ impl MetricsSample {
     pub const RETENTION_SECS: u64 = 24 * 3600;
     /// The names of the rates, then those of the gauges. `ttfbMs` is the total time to first byte
     /// of the requests of one second. `driveReadMs` and `driveWriteMs` are sums of the mean
-    /// latencies of `readingDrives` and `writingDrives` drives.
-    pub const NAMES: [&str; 21] = [
+    /// latencies of `readingDrives` and `writingDrives` drives. The last three are the node's view
+    /// of the whole cluster.
+    pub const NAMES: [&str; 24] = [
         "requests",
         "ttfbMs",
         "clientErrors",
@@ -59,5 +63,8 @@ impl MetricsSample {
         "writingDrives",
         "activeRequests",
         "waitingRequests",
+        "clusterUsedBytes",
+        "clusterTotalBytes",
+        "clusterOnlineDrives",
     ];
 }

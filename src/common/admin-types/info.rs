@@ -6,6 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use crate::advisor::Report;
+use crate::capacity::Capacity;
 
 /// Response of `GET info`.
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -42,6 +43,9 @@ pub struct ServerInfo {
     pub servers: Vec<NodeInfo>,
     /// The drives in sets of the layout's width, by pool index (always 0) and set index.
     pub pools: BTreeMap<usize, BTreeMap<usize, SetCapacity>>,
+    /// The usable space and the forecast. Absent if no drive is online. Not in MinIO.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub capacity: Option<Capacity>,
     /// How many more failures are tolerated. Not in MinIO.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub fault_tolerance: Option<FaultTolerance>,
@@ -160,6 +164,9 @@ pub struct NodeInfo {
     pub state: String,
     /// The client address.
     pub endpoint: String,
+    /// Whether it may be switched off, because its drives are drained. Not in MinIO.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub unused: bool,
     /// Absent if the node is offline.
     #[serde(flatten)]
     pub report: Option<NodeReport>,
@@ -219,6 +226,9 @@ pub struct DriveInfo {
     /// The free space.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub availspace: Option<u64>,
+    /// Whether it is drained, so that no object needs it. Not in MinIO.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub drained: bool,
     /// Whether the drive is being rebuilt.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub healing: bool,

@@ -147,6 +147,8 @@ pub struct LayoutStatus {
     pub repair_blocker: Option<String>,
     /// The nodes that have not compared their layout since the cluster state was restored.
     pub unreported_nodes: Vec<String>,
+    /// The address of the node that has responded.
+    pub responding_node: String,
     /// The drives, except for removed ones.
     pub drives: Vec<LayoutDrive>,
 }

@@ -32,6 +32,7 @@ pub mod advisor;
 pub mod batch;
 pub mod buckets;
 pub mod bulk;
+pub mod capacity;
 pub mod config;
 pub mod damage;
 pub mod diagnostics;

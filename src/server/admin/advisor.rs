@@ -22,6 +22,7 @@ use drive::{NEARLY_FULL_PERCENT, Status};
 use health::{NodeRisk, Uncertainty};
 use membership::NodeHealStatus;
 use server_node::node_facts::NodeFacts;
+use types::format_size;
 
 use self::facts::{Facts, RolloutFacts};
 use self::findings::{Findings, list_names};
@@ -45,7 +46,10 @@ const FAILURE_WARNING_COUNT: u64 = 3;
 const QUOTA_NOTICE_PERCENT: u64 = 90;
 /// The capacity that a new layout plan must add to be suggested.
 const GAIN_NOTICE_PERCENT: u64 = 10;
+/// The use of the usable space from which it is reported.
+const SPACE_NOTICE_PERCENT: u64 = 75;
 const SECS_PER_DAY: u64 = 86_400;
+const UNPROTECTED: &str = "not protected against a disk failure";
 
 /// Returns the findings that follow from `facts`.
 pub(crate) fn evaluate(facts: &Facts) -> Report {
@@ -58,6 +62,7 @@ pub(crate) fn evaluate(facts: &Facts) -> Report {
         check_redundancy,
         check_parity,
         check_drives,
+        check_space,
         check_layouts,
         check_shared_disks,
         check_notifications,
@@ -221,7 +226,7 @@ fn check_node_faults(facts: &Facts, findings: &mut Findings) {
         findings.add(
             Check::NodeDrained,
             address,
-            format!("node {address} is drained"),
+            format!("node {address} is drained for maintenance"),
         );
     }
     let mut add = |check, address: &str, fault: &str| {
@@ -343,6 +348,7 @@ fn check_parity(facts: &Facts, findings: &mut Findings) {
     } else if parity == 0 {
         let message = "objects have no parity, and so no protection against a drive failure";
         findings.add(Check::NoParity, "", message);
+        findings.add_caveat(UNPROTECTED);
     }
     if let Some(risk) = facts.node_risk {
         findings.add(Check::NoNodeTolerance, "", strip_remedy(&risk.to_string()));
@@ -395,6 +401,36 @@ fn check_drives(facts: &Facts, findings: &mut Findings) {
     }
 }
 
+fn check_space(facts: &Facts, findings: &mut Findings) {
+    let Some(capacity) = &facts.capacity else {
+        return;
+    };
+    let (forecast, fullest) = (&capacity.forecast, &capacity.fullest_drive);
+    let percent = capacity.used_percent.max(fullest.used_percent);
+    let is_low = percent >= SPACE_NOTICE_PERCENT;
+    let free = format_size(capacity.free_bytes);
+    let state = format!("the storage is {percent}% full, with {free} free");
+    // A disk with several drives is usually a workstation's, where other files come and go.
+    let is_tentative = forecast.is_other_data
+        && fullest.is_shared
+        && forecast.period_secs < SECS_PER_DAY
+        && !is_low;
+    let has_drive_finding = fullest.used_percent >= NEARLY_FULL_PERCENT
+        || (facts.drives.values()).any(|drive| drive.status == Status::Full);
+    let check = if forecast.is_running_out && !is_tentative {
+        Check::SpaceRunningOut
+    } else if forecast.is_running_out {
+        findings.add_caveat("filling up");
+        Check::SpaceLow
+    } else if is_low && !has_drive_finding {
+        findings.add_caveat(format!("{percent}% full"));
+        Check::SpaceLow
+    } else {
+        return;
+    };
+    findings.add(check, "", format!("{state}. {}", forecast.summary));
+}
+
 fn check_layouts(facts: &Facts, findings: &mut Findings) {
     for address in &facts.unreported_nodes {
         let condition = "the layout has not been compared since the cluster state was restored";
@@ -433,6 +469,7 @@ fn check_shared_disks(facts: &Facts, findings: &mut Findings) {
             (Check::SharedDisk, "disk")
         };
         let effect = if exceeds_parity {
+            findings.add_caveat(UNPROTECTED);
             "there is no protection against its failure"
         } else {
             "they fail together"

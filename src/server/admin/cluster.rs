@@ -23,8 +23,6 @@ pub struct ClusterAdmin {
     /// The startup configuration, without runtime settings.
     pub(crate) config: Config,
     started: Instant,
-    /// Allows one speed test at a time, since concurrent ones would distort each other.
-    pub(crate) speed_test_lock: Arc<Mutex<()>>,
     pub(crate) public_buckets: Arc<Mutex<public_buckets::PublicBucketCache>>,
 }
 
@@ -36,7 +34,6 @@ impl ClusterAdmin {
             updater: Arc::clone(updater),
             config: config.clone(),
             started: Instant::now(),
-            speed_test_lock: Arc::default(),
             public_buckets: Arc::default(),
         }
     }

@@ -355,6 +355,7 @@ pub(crate) fn local_status(admin: &ClusterAdmin, ctx: &AdminContext) -> LayoutSt
         waiting_for,
         repair_blocker: None,
         unreported_nodes: admin.unreported_nodes(state),
+        responding_node: admin.address(admin.node.topology.node_id),
         drives: drives.into_values().collect(),
     }
 }

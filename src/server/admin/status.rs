@@ -46,6 +46,7 @@ impl Handler for routes::GetServerInfo {
         let (mut info, (targets, facts)) = tokio::join!(server_info(admin, ctx), targets_and_facts);
         // The requests for the facts may have found a node to be down.
         set_drive_states(&mut info, admin);
+        info.capacity = facts.capacity.clone();
         info.fault_tolerance = Some(admin.node.assess().tolerance);
         info.drives_per_disk = Some(drives_per_disk(
             &admin.node.layout_view().rows,
@@ -172,6 +173,7 @@ fn node_info(node: &Node, addresses: &BTreeMap<NodeId, String>) -> NodeInfo {
     NodeInfo {
         state: state.to_owned(),
         endpoint: node.address.clone(),
+        unused: node.is_unused,
         report,
         drives: node.drives.iter().map(drive_info).collect(),
         pool_number: 1,
@@ -197,6 +199,7 @@ pub(crate) fn drive_info(drive: &Drive) -> DriveInfo {
         totalspace: drive.space.map(|(total, _)| total),
         usedspace: drive.space.map(|(total, free)| total.saturating_sub(free)),
         availspace: drive.space.map(|(_, free)| free),
+        drained: drive.is_drained,
         healing: drive.state == DriveState::Healing,
         heal_info: None,
     }

@@ -17,7 +17,7 @@ pub(crate) struct DriveReading {
     pub(crate) path: String,
     /// The set and index by which MinIO's metrics name it.
     position: (u16, u8),
-    is_local: bool,
+    pub(crate) is_local: bool,
     pub(crate) is_online: bool,
     is_rebuilding: bool,
     is_full: bool,
@@ -64,7 +64,7 @@ impl LocalNode {
     }
 
     /// Reads the drives of all nodes. Omits drained ones, so that unplugging them raises no alert.
-    fn read_drives(&self) -> Vec<DriveReading> {
+    pub(crate) fn read_drives(&self) -> Vec<DriveReading> {
         let shares = space_shares(&self.drive_reports());
         let (state, view) = (self.cluster_state.view(), self.layout_view());
         let read = |(drive, handle): (DriveNumber, &DriveHandle)| {
@@ -101,34 +101,9 @@ impl LocalNode {
         drives
     }
 
-    /// Returns the total and the free bytes for `STANDARD` objects, without parity.
-    pub fn usable_space(&self) -> (u64, u64) {
-        let (view, mut shares) = (self.layout_view(), space_shares(&self.drive_reports()));
-        shares.retain(|drive, share| {
-            share.total > 0
-                && self
-                    .topology
-                    .drive(*drive)
-                    .is_some_and(|handle| is_online(handle))
-        });
-        let is_full = |drive| {
-            self.topology
-                .drive(drive)
-                .is_some_and(|handle| handle.status() == Status::Full)
-        };
-        (
-            view.usable_bytes(|drive| Some(shares.get(&drive)?.total)),
-            view.usable_bytes(|drive| {
-                shares
-                    .get(&drive)
-                    .map(|share| if is_full(drive) { 0 } else { share.free })
-            }),
-        )
-    }
-
     pub(crate) fn write_drive_metrics(&self, page: &mut Page) {
         if page.covers(&[Scope::Cluster]) {
-            write_cluster_totals(page, &self.read_drives(), self.usable_space());
+            write_cluster_totals(page, &self.read_drives());
         }
         if page.covers(&[Scope::Node, Scope::Resource]) {
             let drives = self.read_local_drives();
@@ -138,7 +113,7 @@ impl LocalNode {
     }
 }
 
-fn write_cluster_totals(page: &mut Page, drives: &[DriveReading], usable: (u64, u64)) {
+fn write_cluster_totals(page: &mut Page, drives: &[DriveReading]) {
     let online = drives.iter().filter(|drive| drive.is_online).count();
     let offline = drives.len() - online;
     page.gauge("minio_cluster_drive_online_total", "Online drives.", online);
@@ -154,11 +129,6 @@ fn write_cluster_totals(page: &mut Page, drives: &[DriveReading], usable: (u64, 
     let help = "Free space on all drives.";
     let name = "minio_cluster_capacity_raw_free_bytes";
     page.gauge(name, help, sum(|drive| drive.free_bytes));
-    let (total, free) = usable;
-    let help = "Size of all drives without parity.";
-    page.gauge("minio_cluster_capacity_usable_total_bytes", help, total);
-    let help = "Free space on all drives, excluding parity.";
-    page.gauge("minio_cluster_capacity_usable_free_bytes", help, free);
 }
 
 fn write_states(page: &mut Page, drives: &[DriveReading]) {
@@ -291,12 +261,11 @@ mod tests {
     #[test]
     fn cluster_page_reports_offline_drives() {
         let mut page = Page::new(Endpoint::V2(Scope::Cluster), "a:1");
-        write_cluster_totals(&mut page, &drives(), (100, 40));
+        write_cluster_totals(&mut page, &drives());
         for (name, expected) in [
             ("minio_cluster_drive_online_total", 1.0),
             ("minio_cluster_drive_offline_total", 1.0),
             ("minio_cluster_capacity_raw_free_bytes", 80.0),
-            ("minio_cluster_capacity_usable_free_bytes", 40.0),
         ] {
             assert_eq!(page.value(name, &[]), Some(expected), "{name}");
         }

@@ -12,6 +12,7 @@
 pub mod argument_sync;
 pub mod bucket_usage;
 pub mod ca_rotation;
+pub mod capacity;
 mod drive_readings;
 pub mod drive_space;
 mod event_spool;
@@ -48,6 +49,7 @@ mod root_client;
 pub mod root_credential;
 pub mod s3_service;
 mod settings_check;
+pub mod speed_tests;
 pub mod startup;
 pub mod status_log;
 pub mod stored_parity;

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use admin_types::advisor::Check;
 use admin_types::import::ImportStatus;
 use cluster_state::{ClusterState, Credential};
-use health::NodeReport;
+use health::{History, NodeReport};
 use iam::Iam;
 use internal_bucket::InternalBucket;
 use kms::Keyring;
@@ -28,6 +28,7 @@ use crate::heal_jobs::HealJobs;
 use crate::import::DriveImport;
 use crate::metrics_history::SampleBuffer;
 use crate::node_admin_client::NodeAdminClient;
+use crate::speed_tests::SpeedTests;
 use crate::streaming::EventSources;
 
 /// This node's last report, and when it was built.
@@ -121,6 +122,10 @@ pub struct LocalNode {
     pub profiler: Profiler,
     /// The metrics of the last day.
     pub samples: SampleBuffer,
+    /// The samples behind the forecast of the free space.
+    pub capacity_history: Mutex<History>,
+    /// The running speed tests.
+    pub speed_tests: SpeedTests,
     /// Whether each check had a finding in the advisor's last periodic run.
     pub advisor_results: Mutex<Vec<(Check, bool)>>,
     /// Empty unless this node is the Raft leader.

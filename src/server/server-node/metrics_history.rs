@@ -12,7 +12,7 @@ pub(crate) type Values = [f64; MetricsSample::NAMES.len()];
 
 /// How many of the first values are counters. The others are gauges.
 const COUNTERS: usize = 11;
-/// Maximum number of samples, which take 176 bytes each.
+/// Maximum number of samples, which take 200 bytes each.
 const SAMPLES_MAX: usize = (MetricsSample::RETENTION_SECS / MetricsSample::INTERVAL_SECS) as usize;
 
 /// The values of the counters and gauges at one moment.

@@ -28,7 +28,7 @@ pub fn run(node: Arc<LocalNode>, metrics: Arc<Metrics>) -> BoxFuture<'static, ()
     Box::pin(async move {
         let read = || {
             let peers = node.admin_client.traffic();
-            MetricsReading::take(&metrics, &node.read_local_drives(), peers)
+            MetricsReading::take(&metrics, &node.read_drives(), peers)
         };
         let mut earlier = read();
         loop {
@@ -49,8 +49,8 @@ pub fn run(node: Arc<LocalNode>, metrics: Arc<Metrics>) -> BoxFuture<'static, ()
 }
 
 impl MetricsReading {
-    /// Reads the request counters, the process statistics and the local `drives`. `peers` is the
-    /// traffic with other nodes.
+    /// Reads the request counters, the process statistics and the `drives` of all nodes. `peers`
+    /// is the traffic with other nodes.
     fn take(metrics: &Metrics, drives: &[DriveReading], peers: rpc::Traffic) -> Self {
         let mut requests = 0;
         let mut ttfb_secs = 0.0;
@@ -68,7 +68,10 @@ impl MetricsReading {
             let all = families.iter().flat_map(|family| family.get_metric());
             all.fold(0.0, |sum, metric| sum + metric.get_counter().get_value())
         };
-        let sum = |value: fn(&DriveReading) -> u64| drives.iter().map(value).sum::<u64>() as f64;
+        let local = || drives.iter().filter(|drive| drive.is_local);
+        let sum = |value: fn(&DriveReading) -> u64| local().map(value).sum::<u64>() as f64;
+        let sum_all =
+            |value: fn(&DriveReading) -> u64| drives.iter().map(value).sum::<u64>() as f64;
         let rejections = |limit| metrics.admission.rejection_count(limit);
         let process = ProcessStats::current();
         Self {
@@ -95,6 +98,9 @@ impl MetricsReading {
                 sum(|drive| (!drive.stats.write_latency.is_zero()).into()),
                 metrics.in_flight.get() as f64,
                 metrics.admission.waiting_requests() as f64,
+                sum_all(DriveReading::used_bytes),
+                sum_all(|drive| drive.total_bytes),
+                sum_all(|drive| drive.is_online.into()),
             ],
         }
     }

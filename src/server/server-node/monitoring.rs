@@ -49,6 +49,7 @@ impl MonitoredNode for LocalNode {
         usage.write_metrics(page, &state, self.cluster_state.now());
         root_credential::write_metrics(page, self);
         self.write_drive_metrics(page);
+        self.write_capacity_metrics(page);
         self.write_heal_metrics(page);
         crate::import::write_metrics(&self.import_summary(), page);
         self.write_peer_metrics(page);

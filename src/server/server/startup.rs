@@ -158,6 +158,7 @@ async fn run(
     let importer = new_importer(&config, &node, &ports.in_memory, nested_drives);
     work.spawn_finite("import", Arc::clone(&importer).run());
     work.spawn("advisor", Arc::clone(&backend).run_advisor());
+    work.spawn("speed tests", Arc::clone(&backend).clean_up_speed_tests());
     let notifications = Arc::clone(&backend).notify_finished_jobs();
     work.spawn("key job notifications", notifications);
     let bulk = bulk_service(&node, Arc::clone(&ports.in_memory));

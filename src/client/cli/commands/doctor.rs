@@ -36,7 +36,7 @@ fn format_report(report: &Report) -> String {
             lines.push(format!("  Remedy: {remedy}\n  Manual: {manual}\n"));
         }
     }
-    lines.push(format_verdict(report).to_owned());
+    lines.push(format_verdict(report));
     lines.join("\n")
 }
 
@@ -51,10 +51,12 @@ pub(super) fn format_finding(finding: &Finding) -> String {
 }
 
 /// Returns a sentence that states whether the deployment is healthy.
-pub(super) fn format_verdict(report: &Report) -> &'static str {
-    if report.healthy {
-        "Healthy."
+pub(super) fn format_verdict(report: &Report) -> String {
+    if !report.healthy {
+        "Not healthy: data or service is affected or at risk.".to_owned()
+    } else if report.caveats.is_empty() {
+        "Healthy.".to_owned()
     } else {
-        "Not healthy: data or service is affected or at risk."
+        format!("Healthy, but {}.", report.caveats.join(" and "))
     }
 }

@@ -101,7 +101,6 @@ fn change_of_width_counts_the_rows_that_may_have_keys() {
         });
         let rows = rows_of(&layout);
         assert!(rows.holds_data(DriveNumber::new(0)) && rows.holds_data(DriveNumber::new(4)));
-        assert_eq!(Vec::from_iter(rows.space_by_row(|_| Some(100))), [(100, 4)]);
         health(&layout, offline).is_readable
     };
     assert!(is_readable(true, &[0, 1], &[0, 1, 4, 6]));
@@ -109,20 +108,4 @@ fn change_of_width_counts_the_rows_that_may_have_keys() {
     assert!(is_readable(true, &[1], &[4, 5]));
     assert!(!is_readable(true, &[0, 1], &[0, 1, 2]));
     assert!(is_readable(false, &[0, 1], &[0, 1, 2]));
-}
-
-#[test]
-fn space_follows_the_positions_of_each_drive() {
-    let space = |layout: &Layout, sizes: [u64; 3]| -> u64 {
-        let rows = rows_of(layout);
-        let space = rows.space_by_row(|drive| Some(sizes[drive.index()]));
-        space.map(|(bytes, _)| bytes).sum()
-    };
-    let mut layout = Layout::new(2, 1, (0..2).map(NodeId::new));
-    layout.drives.push(layout.drives[1].clone());
-    assert_eq!(space(&layout, [200, 100, 100]), 100);
-    layout.rows[..512]
-        .iter_mut()
-        .for_each(|row| row.drives[1] = DriveNumber::new(2));
-    assert_eq!(space(&layout, [200, 100, 100]), 200);
 }

@@ -726,7 +726,7 @@ routes! { $
         TestSpeed {
             size: Option<u64>, concurrency "concurrent": Option<u64>, duration: Option<Duration>,
             autotune: bool
-        } = POST "speedtest" AnyOf ["OBDInfo"], Empty => SpeedTest<speed_test::ObjectSpeed>;
+        }: OnNodes = POST "speedtest" AnyOf ["OBDInfo"], Empty => SpeedTest<speed_test::ObjectSpeed>;
         /// Measures the throughput of each drive.
         TestDrives {
             size "filesize": Option<u64>, block_size "blocksize": Option<u64>, serial: bool

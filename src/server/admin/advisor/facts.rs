@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use admin_types::capacity::Capacity;
 use admin_types::iam::PublicAccess;
 use admin_types::jobs::JobKind;
 use admin_types::secret::DepartedNode;
@@ -30,6 +31,7 @@ pub(crate) struct Facts {
     pub(crate) spare_drives: Vec<String>,
     /// The drives of the live nodes.
     pub(crate) drives: BTreeMap<DriveNumber, DriveFacts>,
+    pub(crate) capacity: Option<Capacity>,
     pub(crate) shared_disks: Vec<SharedDisk>,
     pub(crate) shared_metadata_disks: Vec<SharedDisk>,
     /// The `STANDARD` parity. During a change of width, the lower one.

@@ -20,6 +20,7 @@ pub(super) struct Findings {
     groups: BTreeMap<(Check, &'static str, String), BTreeSet<String>>,
     /// The remedies that replace those of their checks.
     remedies: BTreeMap<Check, String>,
+    caveats: BTreeSet<String>,
 }
 
 impl Findings {
@@ -44,6 +45,11 @@ impl Findings {
     /// Replaces the remedy of a check, for a cause that its general one does not remove.
     pub(super) fn set_remedy(&mut self, check: Check, remedy: impl Into<String>) {
         self.remedies.insert(check, remedy.into());
+    }
+
+    /// Qualifies the verdict. See [`Report::caveats`].
+    pub(super) fn add_caveat(&mut self, caveat: impl Into<String>) {
+        self.caveats.insert(caveat.into());
     }
 
     /// Removes the findings of a check.
@@ -81,7 +87,7 @@ impl Findings {
                 manual: format!("docs/monitor/advisor.md#{}", check.id()),
             }));
         }
-        Report::new(findings)
+        Report::new(findings, Vec::from_iter(self.caveats))
     }
 }
 

@@ -1,6 +1,7 @@
 //! Provokes every check from the facts of a healthy cluster.
 
 use admin_types::advisor::Severity;
+use admin_types::capacity::Capacity;
 use admin_types::standby::{PeerSite, SiteStatus};
 use node_drives::sharing::SharedDisk;
 use server_node::node_facts::JobFacts;
@@ -42,6 +43,10 @@ fn healthy() -> Facts {
         is_cluster: true,
         nodes: [("a".into(), node.clone()), ("b".into(), node)].into(),
         drives: [(DriveNumber::new(0), drive)].into(),
+        capacity: Some(Capacity {
+            used_percent: 74,
+            ..Capacity::default()
+        }),
         parity: 2,
         public_buckets: Some(Vec::new()),
         sites: Some(SiteStatus {
@@ -61,6 +66,10 @@ impl Facts {
 
     fn drive(&mut self) -> &mut DriveFacts {
         self.drives.get_mut(&DriveNumber::new(0)).unwrap()
+    }
+
+    fn space(&mut self) -> &mut Capacity {
+        self.capacity.as_mut().unwrap()
     }
 
     fn target(&mut self) -> &mut TargetStatus {
@@ -190,6 +199,20 @@ const CASES: &[Case] = &[
         facts.drive().status = Status::Full
     }),
     (Check::DriveFilling, |facts| facts.drive().used_percent += 1),
+    (Check::DriveFilling, |facts| {
+        facts.drive().used_percent = 90;
+        facts.space().fullest_drive.used_percent = 90;
+    }),
+    (Check::SpaceLow, |facts| facts.space().used_percent += 1),
+    (Check::SpaceLow, |facts| {
+        let space = facts.space();
+        space.fullest_drive.is_shared = true;
+        (space.forecast.is_running_out, space.forecast.is_other_data) = (true, true);
+    }),
+    (Check::SpaceRunningOut, |facts| {
+        let forecast = &mut facts.space().forecast;
+        (forecast.is_running_out, forecast.is_other_data) = (true, true);
+    }),
     (Check::DriveSlow, |facts| {
         facts.node().drive_latencies = [("/d".into(), SLOW_DRIVE_LATENCY)].into()
     }),
@@ -421,6 +444,19 @@ fn remedies_and_messages_follow_the_cause() {
         assert!(describe(provoke, check).contains(text), "{check:?}");
         assert!(!describe(|_| {}, check).contains(text), "{check:?}");
     }
+}
+
+#[test]
+fn little_space_and_missing_protection_qualify_the_verdict() {
+    let mut facts = healthy();
+    facts.is_cluster = false;
+    facts.share_disk(2);
+    assert!(evaluate(&facts).caveats.is_empty());
+    facts.share_disk(4);
+    facts.space().fullest_drive.used_percent = 79;
+    let report = evaluate(&facts);
+    assert!(report.healthy);
+    assert_eq!(report.caveats, ["79% full", UNPROTECTED]);
 }
 
 #[test]

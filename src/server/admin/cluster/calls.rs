@@ -97,7 +97,8 @@ impl ClusterAdmin {
         nodes.into_iter().zip(results).collect()
     }
 
-    /// Calls all nodes of the deployment. Those that are not live fail at once.
+    /// Calls all nodes of the deployment. Those that are not live fail at once, and those that
+    /// were drained and switched off are omitted.
     pub(crate) async fn ask_all<R: NodeHandler>(
         &self,
         input: R::Input,
@@ -105,6 +106,7 @@ impl ClusterAdmin {
     ) -> ByNode<R::Output> {
         let own = self.node.topology.node_id;
         let (mut addresses, mut live) = (self.addresses(), self.live_node_ids());
+        addresses.retain(|node, _| !self.node.cluster_state.is_absent(node.as_u64()));
         addresses.insert(own, self.address(own));
         live.retain(|node| addresses.contains_key(node));
         let mut results = self.ask_each::<R>(live, input, timeout).await;

@@ -23,6 +23,8 @@ pub(crate) struct Node {
     pub(crate) address: String,
     /// What the node reports about itself. `None` if it is offline.
     pub(crate) status: Option<NodeStatus>,
+    /// Whether its drives are drained, or have never been online.
+    pub(crate) is_unused: bool,
     /// The node's drives.
     pub(crate) drives: Vec<Drive>,
 }
@@ -42,6 +44,8 @@ pub(crate) struct Drive {
     pub(crate) id: String,
     /// The drive's health.
     pub(crate) state: DriveState,
+    /// Whether it may be unplugged.
+    pub(crate) is_drained: bool,
     /// The number of drives on its file system, if there are several.
     pub(crate) shared_by: Option<u64>,
     /// Its part of the total and free bytes. `None` if the drive is offline.
@@ -135,9 +139,10 @@ impl ClusterAdmin {
             let drive = self.drive(handle, &state, reported, &shares);
             drives.entry(handle.node()).or_default().push(drive);
         }
-        let node = |(node, drives)| Node {
+        let node = |(node, drives): (NodeId, _)| Node {
             address: self.address(node),
             status: reports.remove(&node),
+            is_unused: state.is_node_unused(node.as_u64()),
             drives,
         };
         drives.into_iter().map(node).collect()
@@ -179,6 +184,7 @@ impl ClusterAdmin {
                 .or_else(|| report.map(|report| report.drive.clone()))
                 .unwrap_or_default(),
             state,
+            is_drained: view.layout.is_drained(number),
             shared_by: share.map(|share| share.drives).filter(|count| *count > 1),
             space: share.map(|share| (share.total, share.free)),
         }

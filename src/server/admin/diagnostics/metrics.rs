@@ -290,12 +290,14 @@ mod tests {
             path: "/d".to_owned(),
             id: String::new(),
             state,
+            is_drained: false,
             shared_by: None,
             space: None,
         };
         Node {
             address: name.to_owned(),
             status: None,
+            is_unused: false,
             drives: vec![drive],
         }
     }

@@ -155,6 +155,7 @@ impl ClusterAdmin {
             now_s: node.cluster_state.now().as_secs(),
             is_cluster: !node.topology.is_single_node(),
             drives: self.drive_facts(&view, &reports),
+            capacity: node.capacity(),
             shared_disks: shared_disks(&view.rows, &reports),
             shared_metadata_disks: shared_metadata_disks(&view.rows, &reports),
             parity: view.rows.lowest_parity(),

@@ -1,8 +1,9 @@
 //! The fault-tolerance map: what still works if the given drives or nodes fail.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
-use admin_types::fault_map::{FaultMap, MapDrive, MapNode, MapSet};
+use admin_types::fault_map::{FaultMap, MapDrive, MapNode, MapSet, ObjectState};
 use admin_types::info::{FaultTolerance, Tolerance};
 use admin_types::routes;
 use admin_types::routes::parameters::invalid_argument;
@@ -11,13 +12,17 @@ use drive::{Drive, Status};
 use health::{Health, assess};
 use node_drives::drive_handle::DriveHandle;
 use node_drives::sharing::{drives_per_disk, space_shares};
-use s3_types::S3Error;
+use s3_types::{ErrorCode, S3Error};
+use tokio::time::timeout;
 use types::ObjectKey;
 
 use crate::cluster::ClusterAdmin;
 use crate::context::AdminContext;
 use crate::diagnostics::records_by_drive;
 use crate::handler::Handler;
+
+/// Time limit for the read of a marked object, which can wait for a failed leaseholder.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Failures to simulate in addition to the actual ones.
 struct AssumedFailures {
@@ -96,7 +101,7 @@ impl ClusterAdmin {
         let health = assess(&cluster.without_nodes(is_stopped));
         let reports = node.drive_reports();
         let space = space_shares(&reports);
-        let describe_drive = |handle: &DriveHandle, holds_data: bool| {
+        let describe_drive = |handle: &DriveHandle, holds_data: bool, drained: bool| {
             let state = state_name(&handle.status());
             let space = space.get(&handle.number()).copied();
             let space = space.filter(|_| state != "offline").unwrap_or_default();
@@ -107,6 +112,7 @@ impl ClusterAdmin {
                 state: state.to_owned(),
                 assumed_failed: is_failed(handle),
                 unused: !holds_data,
+                drained,
                 total_bytes: space.total,
                 free_bytes: space.free,
                 holds_object: None,
@@ -120,11 +126,13 @@ impl ClusterAdmin {
         } else {
             health.sets.clone()
         };
-        let mut measured = BTreeMap::new();
         let mut sets = BTreeMap::<u16, Vec<MapDrive>>::new();
         for (number, handle) in view.drives() {
-            let drive = describe_drive(handle, view.rows.holds_data(number));
-            measured.extend((drive.total_bytes > 0).then(|| (number, drive.clone())));
+            let drive = describe_drive(
+                handle,
+                view.rows.holds_data(number),
+                view.rows.is_drained(number),
+            );
             let (set, _) = state.layout.address_of(number);
             sets.entry(if is_one_set { 0 } else { set })
                 .or_default()
@@ -142,12 +150,14 @@ impl ClusterAdmin {
                 drives,
             }
         });
+        let capacity = node.capacity();
         let map = FaultMap {
             tolerance: health.tolerance,
             nodes: self.map_nodes(failures),
             drives_per_disk: drives_per_disk(&view.rows, &reports),
-            usable_bytes: view.usable_bytes(|at| Some(measured.get(&at)?.total_bytes)),
-            usable_free_bytes: view.usable_bytes(|at| Some(measured.get(&at)?.free_bytes)),
+            usable_bytes: capacity.as_ref().map_or(0, |it| it.usable_bytes),
+            usable_free_bytes: capacity.as_ref().map_or(0, |it| it.free_bytes),
+            capacity,
             sets: sets.collect(),
             ..FaultMap::default()
         };
@@ -158,10 +168,12 @@ impl ClusterAdmin {
         let live = self.live_nodes();
         let voters = self.node.cluster_state.voters();
         let leader = self.node.cluster_state.leader();
+        let state = self.node.cluster_state.view();
         let nodes = self.addresses().into_iter().map(|(node, address)| {
             let online = live.contains_key(&node);
             MapNode {
                 online,
+                unused: state.is_node_unused(node.as_u64()),
                 voter: voters.contains(&node),
                 leader: online && leader == Some(node),
                 assumed_failed: failures.nodes.contains(&address),
@@ -204,10 +216,25 @@ async fn mark_object(
     ctx: &AdminContext,
 ) -> Result<(), S3Error> {
     ctx.authorize(Action::InspectData)?;
+    let id = ctx
+        .state
+        .buckets
+        .get(bucket)
+        .ok_or(ErrorCode::NoSuchBucket)?
+        .id();
+    let lookup = admin.node.store.find_metadata(id, &key, None);
+    let state = match timeout(LOOKUP_TIMEOUT, lookup).await {
+        Ok(Ok(_)) => ObjectState::Stored,
+        Ok(Err(store::Error::DeleteMarker { .. })) => ObjectState::DeleteMarker,
+        Ok(Err(store::Error::NoSuchKey)) => ObjectState::Missing,
+        Ok(Err(_)) | Err(_) => ObjectState::Unreadable,
+    };
+    map.object = Some(state);
     let found = records_by_drive(bucket, &key, admin, ctx).await?;
     for drive in map.sets.iter_mut().flat_map(|set| &mut set.drives) {
         if let Some(Ok(records)) = found.get(&drive.id) {
-            drive.holds_object = Some(!records.is_empty());
+            // The records of a missing key are tombstones.
+            drive.holds_object = Some(!records.is_empty() && state != ObjectState::Missing);
         }
     }
     Ok(())
@@ -238,8 +265,12 @@ fn summarize(
         ),
         (Some(read), Some(write), Some(raft)) => {
             let least = read.intersect(write).intersect(raft);
-            let status = if is_healthy { "healthy" } else { "degraded" };
-            return (status, describe_margin(least, drives_per_disk));
+            let margin = describe_margin(least, drives_per_disk);
+            return if is_healthy {
+                ("healthy", margin)
+            } else {
+                ("degraded", format!("Reads and writes work. {margin}"))
+            };
         }
     };
     (status, summary.to_owned())
@@ -283,5 +314,20 @@ mod tests {
             "Can lose 2 more drives, and one disk counts as 2 drives."
         );
         assert!(summary(1, 1, 2).starts_with("No protection"));
+    }
+
+    #[test]
+    fn degraded_summary_starts_with_what_works() {
+        let margin = Some(Tolerance {
+            drives: 1,
+            ..Tolerance::default()
+        });
+        let tolerance = FaultTolerance {
+            read: margin,
+            write: margin,
+            cluster_state: margin,
+        };
+        let (_, summary) = summarize(tolerance, 8, false);
+        assert!(summary.starts_with("Reads and writes work. No protection"));
     }
 }

@@ -63,16 +63,6 @@ impl LayoutView {
             .map(|(drive, handle)| (*drive, &**handle))
     }
 
-    /// Returns the bytes of `STANDARD` objects that fit into the `space` of the online drives.
-    pub fn usable_bytes(&self, space: impl Fn(DriveNumber) -> Option<u64>) -> u64 {
-        let geometry = self.classes.standard;
-        let (data, width) = (geometry.data() as u64, geometry.drives() as u64);
-        // Offline drives add nothing: they may share a file system that is already counted.
-        let rows = self.rows.space_by_row(space);
-        rows.map(|(bytes, online)| bytes * data / width * online as u64)
-            .sum()
-    }
-
     /// Returns the drives that are expected to be online.
     pub fn undrained_drives(&self) -> impl Iterator<Item = (DriveNumber, &DriveHandle)> {
         self.drives()

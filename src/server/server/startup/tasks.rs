@@ -27,8 +27,8 @@ use server_node::parity_guard::record_parity;
 use server_node::startup::{StartedNode, StartupContext};
 use server_node::stored_parity::track_stored_parity;
 use server_node::{
-    ca_rotation, drive_space, metrics_sampler, rate_limits, rebuild, reprotection, root_credential,
-    status_log,
+    ca_rotation, capacity, drive_space, metrics_sampler, rate_limits, rebuild, reprotection,
+    root_credential, status_log,
 };
 use tokio::sync::watch;
 
@@ -158,6 +158,8 @@ pub(super) fn spawn_reporters(
     let until_drain = context.tasks.until(Phase::Drain);
     let sampler = metrics_sampler::run(node(), Arc::clone(context.metrics));
     until_drain.spawn("metrics history", sampler);
+    let history = capacity::run(node(), context.config.clone());
+    until_drain.spawn("capacity history", history);
     until_drain.spawn("status log", status_log::run(node()));
     let until_exit = context.tasks.until(Phase::Exit);
     let root_changes = root_credential::watch(node(), started.previous_root.take());

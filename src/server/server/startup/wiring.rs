@@ -119,6 +119,8 @@ pub(super) fn build_node(
         import: Default::default(),
         profiler: Profiler::default(),
         samples: Default::default(),
+        capacity_history: Default::default(),
+        speed_tests: Default::default(),
         advisor_results: Default::default(),
         layout_report: Default::default(),
         heal_jobs: HealJobs::new(&started.cluster_state, &started.store, runner),

@@ -1,6 +1,6 @@
 //! `admin fault-tolerance`: shows what still works if drives or nodes fail.
 
-use admin_types::fault_map::{FaultMap, MapDrive};
+use admin_types::fault_map::{FaultMap, MapDrive, ObjectState};
 use admin_types::info::Tolerance;
 use admin_types::routes::GetFaultMap;
 use clap::Args;
@@ -63,6 +63,15 @@ fn describe(map: &FaultMap) -> String {
             margin(map.tolerance.cluster_state)
         ),
     ];
+    let object = map.object.map(|state| match state {
+        ObjectState::Stored => "The object exists.",
+        ObjectState::DeleteMarker => {
+            "The object is deleted. The records are its delete marker and any older versions."
+        }
+        ObjectState::Missing => "The object does not exist: it was deleted, or never written.",
+        ObjectState::Unreadable => "The key cannot be read, so its records may be of a deletion.",
+    });
+    lines.extend(object.map(|text| format!("\n{text}")));
     for set in &map.sets {
         let condition = if set.drives.iter().all(|drive| drive.unused) {
             "not in use".to_owned()
@@ -75,18 +84,19 @@ fn describe(map: &FaultMap) -> String {
             set.data,
             set.parity,
         ));
-        lines.extend(set.drives.iter().map(describe_drive));
+        let is_missing = map.object == Some(ObjectState::Missing);
+        lines.extend(set.drives.iter().map(|it| describe_drive(it, is_missing)));
     }
     lines.join("\n")
 }
 
-fn describe_drive(drive: &MapDrive) -> String {
+fn describe_drive(drive: &MapDrive, is_key_missing: bool) -> String {
     let assumption = if drive.assumed_failed {
         ", assumed failed"
     } else {
         ""
     };
-    let object = match drive.holds_object {
+    let object = match drive.holds_object.filter(|_| !is_key_missing) {
         Some(true) => ", has a record of the key",
         Some(false) => ", has no record of the key",
         None => "",

@@ -49,6 +49,11 @@ impl HistoryArgs {
                 &format!("{node} is unreachable and not included"),
             );
         }
+        for (node, secs) in &history.started {
+            let time = format_time(Timestamp::from_millis(secs.saturating_mul(1000)));
+            let warning = format!("{node} is not included before {time}, when it started");
+            Output::print_warning(&session.program, &warning);
+        }
         let headings = COLUMNS.map(|(heading, _)| format!("{heading:>9}"));
         let mut lines = vec![format!("{:23}{}", "TIME", headings.concat())];
         for (index, secs) in history.times.iter().enumerate() {

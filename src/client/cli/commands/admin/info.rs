@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use admin_types::capacity::Capacity;
 use admin_types::info::{
-    FaultTolerance, KeySourceStatus, NodeInfo, NodeReport, ServerInfo, ServiceStatus, Services,
+    DriveInfo, FaultTolerance, KeySourceStatus, NodeInfo, NodeReport, ServerInfo, ServiceStatus,
+    Services,
 };
 use admin_types::routes::GetServerInfo;
 use clap::Args;
@@ -49,13 +51,17 @@ impl InfoArgs {
 fn format_info(info: &ServerInfo) -> Vec<String> {
     let mut lines = Vec::new();
     for node in &info.servers {
-        lines.push(format!("●  {}: {}", node.endpoint, node.state));
+        let usage = if node.unused { ", not in use" } else { "" };
+        lines.push(format!("●  {}: {}{usage}", node.endpoint, node.state));
         lines.extend(node.report.iter().flat_map(format_report));
         let unhealthy = || node.drives.iter().filter(|drive| drive.state != "ok");
         let total = node.drives.len();
         let healthy = node.drives.len() - unhealthy().count();
         lines.push(format!("   Drives: {healthy}/{total} OK"));
-        lines.extend(unhealthy().map(|drive| format!("     {}: {}", drive.endpoint, drive.state)));
+        lines.extend(unhealthy().map(|drive| {
+            let usage = if drive.drained { ", drained" } else { "" };
+            format!("     {}: {}{usage}", drive.endpoint, drive.state)
+        }));
         lines.push(String::new());
     }
     lines.extend(info.services.kms_status.first().and_then(format_kms_status));
@@ -69,14 +75,24 @@ fn format_info(info: &ServerInfo) -> Vec<String> {
         let objects = format_count(objects, "object");
         lines.push(format!("{used} used, {buckets}, {objects}"));
     }
+    if let Some(capacity) = &info.capacity {
+        let objects = info.usage.as_ref().map_or(0, |usage| usage.size);
+        lines.extend(format_capacity(capacity, objects));
+    }
     if let Some(tolerance) = &info.fault_tolerance {
         lines.extend(format_tolerance(
             tolerance,
             info.drives_per_disk.unwrap_or(1),
         ));
     }
+    let is_unplugged = |drive: &&DriveInfo| drive.drained && drive.state != "ok";
+    let drives = info.servers.iter().flat_map(|node| &node.drives);
+    let drained = match drives.filter(is_unplugged).count() {
+        0 => String::new(),
+        count => format!(" ({count} drained)"),
+    };
     lines.push(format!(
-        "{} online, {} offline, EC:{}",
+        "{} online, {} offline{drained}, EC:{}",
         format_count(info.backend.online_disks as u64, "drive"),
         format_count(info.backend.offline_disks as u64, "drive"),
         info.backend.standard_parity,
@@ -95,6 +111,32 @@ fn format_info(info: &ServerInfo) -> Vec<String> {
         };
         lines.push(format!("{}{hint}", format_verdict(report)));
     }
+    lines
+}
+
+/// Describes the space and the forecast. `objects` is the size of all objects.
+fn format_capacity(capacity: &Capacity, objects: u64) -> Vec<String> {
+    let mut lines = vec![format!(
+        "Capacity: {} usable, {} used ({}%), {} free",
+        format_size(capacity.usable_bytes),
+        format_size(capacity.used_bytes),
+        capacity.used_percent,
+        format_size(capacity.free_bytes),
+    )];
+    if capacity.used_bytes / 2 > objects {
+        lines.push("   Used space includes reserves, and other files on the drives.".to_owned());
+    }
+    if capacity.omitted_drives > 0 {
+        let drives = format_count(capacity.omitted_drives as u64, "unavailable drive");
+        lines.push(format!("   These figures omit {drives}."));
+    }
+    let fullest = &capacity.fullest_drive;
+    let percent = fullest.used_percent;
+    lines.push(format!(
+        "Fullest drive: {}, {percent}% used",
+        fullest.endpoint
+    ));
+    lines.push(format!("Forecast: {}", capacity.forecast.summary));
     lines
 }
 
@@ -203,6 +245,25 @@ pub(crate) fn format_duration(time: Duration) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn shows_space_and_what_it_omits() {
+        let info = json!({
+            "usage": { "size": 3072 },
+            "capacity": {
+                "usableBytes": 4096, "usedBytes": 3072, "freeBytes": 1024, "usedPercent": 75, "omittedDrives": 2,
+                "fullestDrive": { "endpoint": "/d1", "usedPercent": 79 }, "forecast": { "summary": "Soon." },
+            },
+        });
+        let lines = format_info(&parse_document("info", &info).unwrap());
+        let expected = [
+            "Capacity: 4KiB usable, 3KiB used (75%), 1KiB free",
+            "   These figures omit 2 unavailable drives.",
+            "Fullest drive: /d1, 79% used",
+            "Forecast: Soon.",
+        ];
+        assert_eq!(lines[1..5], expected);
+    }
 
     #[test]
     fn lists_offline_nodes_and_drives() {

@@ -195,8 +195,16 @@ impl LayoutCommand {
                 output.print(json!({ "action": "cancel" }), line)
             }
             Self::Remove { targets, force, .. } => {
+                let before = client.call(GetLayoutStatus).await.ok();
                 let removal = LayoutRemoval { targets };
                 client.call_with(RemoveDrives { force }, &removal).await?;
+                if before.is_some_and(|status| removes_responder(&status, &removal.targets)) {
+                    let warning = format!(
+                        "The node behind `{alias}` was removed, and exits. Point the alias at \
+                         another node."
+                    );
+                    Output::print_warning(&session.program, &warning);
+                }
                 if force {
                     let warning = "Never start this hardware with its data again. Objects with too \
                                    few shards on other drives are lost: see `admin damage list`.";
@@ -210,6 +218,16 @@ impl LayoutCommand {
             }
         }
     }
+}
+
+/// Returns whether `targets` name the node that sent `status`, or each of its drives.
+fn removes_responder(status: &LayoutStatus, targets: &[String]) -> bool {
+    let drives = status.drives.iter();
+    let mut own = drives
+        .filter(|it| it.node == status.responding_node)
+        .peekable();
+    own.peek().is_some()
+        && own.all(|it| targets.contains(&it.node) || targets.contains(&it.endpoint))
 }
 
 /// Prints the progress whenever it changes. Fails if the plan is cancelled, or replaced by one that

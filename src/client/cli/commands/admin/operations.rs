@@ -188,7 +188,7 @@ pub(crate) struct ClusterArgs {
 /// The types of metadata that can be exported and imported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 pub(crate) enum ArchiveKind {
-    /// Bucket settings.
+    /// All bucket settings, including lifecycle, object lock, replication and notification rules.
     Bucket,
     /// Users, groups, policies and access keys, with their secrets.
     Iam,

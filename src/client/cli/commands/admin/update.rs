@@ -122,6 +122,7 @@ enum UpdateCommand {
 #[derive(Subcommand)]
 pub(crate) enum NodeCommand {
     /// Wait until the cluster can spare a node, then fail its readiness probe and move its leases.
+    /// This is for maintenance. To move its data away, use `admin layout apply --drain`.
     Drain {
         /// Server alias.
         alias: String,

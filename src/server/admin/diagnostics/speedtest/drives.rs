@@ -8,11 +8,11 @@ use bytes::Bytes;
 use futures_util::{StreamExt, stream};
 use server_node::local_node::LocalNode;
 use server_node::streaming::json_line;
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tokio::task::spawn_blocking;
 
 use super::request::DriveTestParams;
-use super::{SpeedTestRunner, per_second};
+use super::{SpeedTestRunner, per_second, until_stopped};
 use crate::cluster::calls::NodeHandler;
 
 /// The lowest drive throughput that the timeout allows for.
@@ -40,7 +40,11 @@ impl NodeHandler for routes::TestDrives {
             let filled = filled.clone();
             async move {
                 let display_path = path.display().to_string();
-                let measured = spawn_blocking(move || drive::measure_speed(&path, size, &block));
+                // The thread stops once this future, and with it the receiver, is dropped.
+                let (waiter, _waiting) = oneshot::channel::<()>();
+                let measured = spawn_blocking(move || {
+                    drive::measure_speed(&path, size, &block, &|| waiter.is_closed())
+                });
                 let measured = measured.await.map_err(std::io::Error::from).flatten();
                 let speed =
                     measured.map(|(write, read)| (per_second(size, write), per_second(size, read)));
@@ -54,7 +58,8 @@ impl NodeHandler for routes::TestDrives {
                 }
             }
         });
-        Ok(measured.buffered(concurrency).collect().await)
+        let all = measured.buffered(concurrency).collect::<Vec<_>>();
+        until_stopped(node, Box::pin(async { Ok(all.await) })).await
     }
 }
 

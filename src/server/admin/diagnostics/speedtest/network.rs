@@ -16,7 +16,7 @@ use tokio::sync::mpsc;
 use tokio::time::Instant;
 use types::NodeId;
 
-use super::{SpeedTestRunner, per_second};
+use super::{SpeedTestRunner, per_second, until_stopped};
 use crate::cluster::calls::NodeHandler;
 
 /// The size of each response, in bytes.
@@ -47,7 +47,12 @@ impl NodeHandler for routes::TestNetwork {
         let received = peers
             .into_iter()
             .map(async |peer| (peer.as_u64(), receive_from(admin_client, peer, time).await));
-        Ok(join_all(received).await.into_iter().collect())
+        let all = join_all(received);
+        until_stopped(
+            node,
+            Box::pin(async { Ok(all.await.into_iter().collect()) }),
+        )
+        .await
     }
 }
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use admin_types::routes;
 use admin_types::speed_test::{NodeObjectRates, ObjectRates, ObjectSpeed};
 use bytes::Bytes;
-use cluster_state::Principal;
+use cluster_state::Command;
 use futures_util::future::join_all;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use serde::{Deserialize, Serialize};
@@ -23,9 +23,11 @@ use tokio::time::Instant;
 use types::{BucketId, ByteRange, NodeId, ObjectKey, StorageClass};
 
 use super::request::ObjectTestParams;
-use super::{SpeedTestRunner, error_line, per_second};
+use super::{SpeedTestRunner, error_line, per_second, until_stopped};
 use crate::cluster::calls::NodeHandler;
 
+/// The start of the name of a test bucket.
+pub(super) const BUCKET_PREFIX: &str = "speedtest-";
 /// Autotuning stops at this many concurrent operations per node.
 const CONCURRENCY_MAX: usize = 256;
 /// Size of the random block that objects are filled with.
@@ -54,6 +56,11 @@ pub(crate) struct PhaseResult {
 }
 
 type NodeResults = BTreeMap<NodeId, Result<PhaseResult, String>>;
+
+/// Returns the name of the test bucket with this ID.
+pub(super) fn bucket_name(id: BucketId) -> String {
+    format!("{BUCKET_PREFIX}{:016x}", id.as_u64())
+}
 
 fn key(node: NodeId, number: u64) -> Result<ObjectKey, String> {
     let key = ObjectKey::parse(&format!("{}/{number}", node));
@@ -95,8 +102,9 @@ impl NodeHandler for routes::TestObjects {
             Ok::<_, String>(())
         };
         let workers = (0..phase.concurrency).map(|_| worker());
-        let results: Result<Vec<()>, String> = join_all(workers).await.into_iter().collect();
-        results?;
+        let all = join_all(workers);
+        let results = Box::pin(async { all.await.into_iter().collect::<Result<(), String>>() });
+        until_stopped(node, results).await?;
         Ok(PhaseResult {
             objects: done.load(Ordering::Relaxed),
             elapsed: started.elapsed(),
@@ -182,9 +190,15 @@ async fn measure_once(
     params: &ObjectTestParams,
 ) -> Result<ObjectSpeed, String> {
     let cluster_state = &test.admin.node.cluster_state;
-    let name = format!("speedtest-{:016x}", getrandom::u64().unwrap_or_default());
-    let created = cluster_state.create_bucket(Principal::Administrator, name.clone(), false);
-    let (bucket, _) = created.await.map_err(|error| error.to_string())?;
+    let bucket = BucketId::from_random(getrandom::u64().map_err(|error| error.to_string())?);
+    let name = bucket_name(bucket);
+    let created = cluster_state.propose(Command::CreateBucket {
+        name: name.clone(),
+        id: bucket.as_u64(),
+        created_ms: cluster_state.now().as_millis(),
+        object_lock: false,
+    });
+    created.await.map_err(|error| error.to_string())?;
     let task = |written| Phase {
         bucket: bucket.as_u64(),
         size: params.size,
@@ -203,7 +217,7 @@ async fn measure_once(
     let reads = test
         .run_on_all::<routes::TestObjects>(params.duration, read)
         .await;
-    let cleared = delete_bucket(test, &name, bucket).await;
+    let cleared = delete_bucket(&test.admin.node, bucket).await;
     cleared.map_err(|reason| format!("failed to delete the test bucket {name}: {reason}"))?;
     let mut failures = writes.values().map(|result| result.as_ref().err());
     if let Some(Some(reason)) = failures.next()
@@ -242,10 +256,9 @@ fn rates(test: &SpeedTestRunner, results: &NodeResults, size: u64) -> ObjectRate
     }
 }
 
-/// Deletes a bucket and all that is in it.
-async fn delete_bucket(test: &SpeedTestRunner, name: &str, bucket: BucketId) -> Result<(), String> {
-    let cluster_state = &test.admin.node.cluster_state;
-    let store = &test.admin.node.store;
+/// Deletes a test bucket and all that is in it.
+pub(super) async fn delete_bucket(node: &LocalNode, bucket: BucketId) -> Result<(), String> {
+    let (cluster_state, store, name) = (&node.cluster_state, &node.store, &bucket_name(bucket));
     let now = cluster_state.now();
     delete_objects(store, bucket, now)
         .await

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::diagnostics::requested_duration;
 
-/// Allowed object and file sizes. A started transfer always completes, so its size must be bounded.
+/// Allowed object and file sizes. A transfer may outlast the test, so its size must be bounded.
 const SIZE_RANGE: RangeInclusive<u64> = 1..=5 << 30;
 const CONCURRENCY_RANGE: RangeInclusive<usize> = 1..=256;
 const BLOCK_SIZE_RANGE: RangeInclusive<usize> = 4096..=64 << 20;
