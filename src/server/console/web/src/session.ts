@@ -19,6 +19,8 @@ export const session = signal<CallerInfo | undefined>(undefined);
 export const config = signal<ConsoleConfig | undefined>(undefined);
 /** A message for the sign-in page about how the last session ended. */
 export const sessionNotice = signal("");
+/** Set once the user has removed the node that serves this page. `others` are the remaining nodes. */
+export const nodeRemoval = signal<{ node: string; others: string[] } | undefined>(undefined);
 /** Whether the session has ended, but its view is kept behind the sign-in page for its input. */
 export const isSuspended = signal(false);
 

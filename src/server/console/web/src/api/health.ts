@@ -2,7 +2,7 @@
 import type { QueryParameters } from "../router";
 import type { Stone, Tone } from "../ui";
 import { admin } from "./client";
-import type { FaultMap, MapDrive } from "./schema";
+import type { FaultMap, MapDrive, MapSet } from "./schema";
 
 const HEALTH: Record<FaultMap["status"], { tone: Tone; label: string }> = {
   healthy: { tone: "ok", label: "All drives online" },
@@ -27,6 +27,24 @@ export function describeHealth(map: FaultMap) {
     return { ...HEALTH.healthy, label: "All drives in use online" };
   }
   return HEALTH[map.status];
+}
+
+/** Names a set as the command-line client does, which counts from 1. */
+export function setName({ set }: MapSet): string {
+  return `Set ${set + 1}`;
+}
+
+/** Whether a drive was drained and then switched off, which is no fault. */
+export function isUnplugged(drive: MapDrive): boolean {
+  return !!drive.drained && drive.state === "offline";
+}
+
+/** Counts the online drives, and those that should be online. */
+export function countDrives(drives: MapDrive[]) {
+  return {
+    online: drives.filter((drive) => drive.state !== "offline").length,
+    expected: drives.filter((drive) => !isUnplugged(drive)).length,
+  };
 }
 
 export function driveStone(drive: MapDrive): Stone {

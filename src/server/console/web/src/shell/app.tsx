@@ -4,7 +4,7 @@ import { visible } from "../format";
 import { manualUrl } from "../manual";
 import { href, route } from "../router";
 import { SharedPage } from "../screens/links/shared";
-import { identify, isSuspended, loadSession, may, session } from "../session";
+import { identify, isSuspended, loadSession, may, nodeRemoval, session } from "../session";
 import { setUploadOwner } from "../transfers/queue";
 import { TransferBar } from "../transfers/transfer-bar";
 import { Async, Button, DialogHost, Notice, ToastHost, useQuery } from "../ui";
@@ -31,6 +31,8 @@ export function App() {
 /** Shows the console or the sign-in page. A failed refresh leaves the current one in place. */
 function SessionGate() {
   const query = useQuery(loadSession, [], { refreshMs: session.value && SESSION_REFRESH_MS });
+  // A removed node loses its peers before it exits, and would report them all as offline.
+  if (nodeRemoval.value) return <RemovedNode {...nodeRemoval.value} />;
   if (!query.loadedAt)
     return (
       <main class="centered">
@@ -57,6 +59,20 @@ function SignInCover() {
     <dialog ref={ref} class="sign-in-cover" aria-label="Sign in" onClose={show}>
       <SignIn />
     </dialog>
+  );
+}
+
+function RemovedNode({ node, others }: { node: string; others: string[] }) {
+  return (
+    <main class="centered">
+      <div class="stack">
+        <h1>This node was removed</h1>
+        <p>
+          {node} has left the cluster. Open the console of another node: {others.join(", ")}.
+        </p>
+        <p class="muted">Behind a load balancer, reload this page.</p>
+      </div>
+    </main>
   );
 }
 

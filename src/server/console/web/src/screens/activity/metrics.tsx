@@ -3,7 +3,7 @@ import { useState } from "preact/hooks";
 import { admin } from "../../api/client";
 import { fetchFaultTolerance } from "../../api/health";
 import type { MetricsHistory } from "../../api/schema";
-import { formatBytes } from "../../format";
+import { formatBytes, formatDate } from "../../format";
 import { Async, Empty, Notice, useQuery } from "../../ui";
 import { Intro } from "../common/layout";
 import { Segmented } from "../common/segmented";
@@ -108,7 +108,7 @@ export function Metrics() {
   );
   return (
     <>
-      <Intro text="Each node keeps 24 hours of metrics in memory, until it restarts.">
+      <Intro text="Each node keeps 24 hours of metrics in memory, until it restarts or is removed.">
         {nodes.length > 1 && (
           <select
             class="activity-select"
@@ -134,9 +134,16 @@ export function Metrics() {
           <>
             {history.unreachable.length > 0 && (
               <Notice tone="warning">
-                The charts omit nodes that did not respond: {history.unreachable.join(", ")}.
+                Except for Drives and Raw space, the charts omit nodes that did not respond:{" "}
+                {history.unreachable.join(", ")}.
               </Notice>
             )}
+            {Object.entries(history.started).map(([address, seconds]) => (
+              <Notice key={address} tone="info">
+                {address} has no samples from before {formatDate(seconds * 1000)}, when it started.
+                Until then, only Drives and Raw space include it.
+              </Notice>
+            ))}
             {history.series.requests?.some((value) => value !== null) ? (
               <div class="charts">
                 {CHARTS.map((spec) => (

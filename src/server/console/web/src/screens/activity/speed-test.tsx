@@ -1,7 +1,7 @@
-import { useEffect, useMemo, useState } from "preact/hooks";
+import { useEffect, useState } from "preact/hooks";
 import { type AdminResponse, adminStream } from "../../api/client";
 import { ALIAS, command, formatBytes } from "../../format";
-import { Form, Select, Status, Table, TextField } from "../../ui";
+import { Button, Form, Select, Status, Table, TextField, toast } from "../../ui";
 import { useFields } from "../common/fields";
 
 const KINDS = [
@@ -71,8 +71,9 @@ export function SpeedTest() {
     concurrent: "8",
   });
   const [rows, setRows] = useState<Measurement[]>([]);
-  const controller = useMemo(() => new AbortController(), []);
-  useEffect(() => () => controller.abort(), []);
+  // The server stops a test when its request ends.
+  const [running, setRunning] = useState<AbortController | undefined>(undefined);
+  useEffect(() => () => running?.abort(), [running]);
   const duration = `${seconds}s`;
   const query =
     kind === "object"
@@ -83,13 +84,22 @@ export function SpeedTest() {
   const run = async () => {
     const results: Measurement[] = [];
     setRows([]);
-    await adminStream(
-      "POST",
-      `speedtest/${kind}` as TestPath,
-      { query, signal: controller.signal },
-      (line) => results.push(...toMeasurements(line)),
-    );
-    setRows(results);
+    const controller = new AbortController();
+    setRunning(controller);
+    try {
+      await adminStream(
+        "POST",
+        `speedtest/${kind}` as TestPath,
+        { query, signal: controller.signal },
+        (line) => results.push(...toMeasurements(line)),
+      );
+      setRows(results);
+    } catch (error) {
+      if (!controller.signal.aborted) throw error;
+      toast("Speed test stopped");
+    } finally {
+      setRunning(undefined);
+    }
   };
   const options = Object.entries(query).flatMap(([name, value]) => [`--${name}`, value]);
   return (
@@ -128,6 +138,12 @@ export function SpeedTest() {
           )}
         </div>
       </Form>
+      {running && (
+        <div class="row">
+          <Button onClick={() => running.abort()}>Stop test</Button>
+          <span class="muted">Leaving this page also stops it.</span>
+        </div>
+      )}
       {rows.length > 0 && (
         <Table
           label="Speed test results"

@@ -1,20 +1,28 @@
-import { fetchFaultTolerance } from "../../api/health";
+import { countDrives, fetchFaultTolerance, isUnplugged, setName } from "../../api/health";
+import type { MapDrive } from "../../api/schema";
 import { plural } from "../../format";
 import { Async, Status, Table, useQuery } from "../../ui";
 import { Intro } from "../common/layout";
-import { DRIVE_STATES, POLLING, Usage } from "./status";
+import { DRIVE_STATES, OfflineStatus, POLLING, Usage } from "./status";
+
+const isFine = (drive: MapDrive) => drive.state === "online" || isUnplugged(drive);
 
 /** Returns all drives, starting with those that need attention. */
 async function loadDrives(signal: AbortSignal) {
   const { sets } = await fetchFaultTolerance(signal);
-  const drives = sets.flatMap(({ set, drives }) =>
-    drives.map((drive) => ({ ...drive, set: `Set ${set}` })),
+  const drives = sets.flatMap((set) =>
+    set.drives.map((drive) => ({ ...drive, set: setName(set) })),
   );
   return drives.sort(
     (a, b) =>
-      Number(a.state === "online") - Number(b.state === "online") ||
+      Number(isFine(a)) - Number(isFine(b)) ||
       a.node.localeCompare(b.node, undefined, { numeric: true }),
   );
+}
+
+function describeCounts(drives: MapDrive[]): string {
+  const { online, expected } = countDrives(drives);
+  return `${online} of ${plural(expected, "drive")} online.`;
 }
 
 export function Drives() {
@@ -22,9 +30,7 @@ export function Drives() {
     <Async query={useQuery(loadDrives, [], POLLING)}>
       {(drives) => (
         <>
-          <Intro
-            text={`${drives.filter((drive) => drive.state !== "offline").length} of ${plural(drives.length, "drive")} online. A replaced drive is rebuilt automatically.`}
-          />
+          <Intro text={`${describeCounts(drives)} A replaced drive is rebuilt automatically.`} />
           <Table
             label="Drives"
             rows={drives}
@@ -33,9 +39,12 @@ export function Drives() {
             columns={[
               {
                 header: "Status",
-                cell: ({ state }) => (
-                  <Status tone={DRIVE_STATES[state].tone}>{DRIVE_STATES[state].label}</Status>
-                ),
+                cell: ({ state, drained }) =>
+                  state === "offline" ? (
+                    <OfflineStatus isExpected={drained} />
+                  ) : (
+                    <Status tone={DRIVE_STATES[state].tone}>{DRIVE_STATES[state].label}</Status>
+                  ),
                 sort: (drive) => drive.state,
               },
               { header: "Node", cell: (drive) => drive.node, sort: (drive) => drive.node },

@@ -1,8 +1,9 @@
 import { useState } from "preact/hooks";
 import { describeFields } from "../../api/change";
 import { admin, adminStored } from "../../api/client";
-import type { LayoutPlan, LayoutSummary } from "../../api/schema";
+import type { LayoutDrive, LayoutPlan, LayoutStatus, LayoutSummary } from "../../api/schema";
 import { ALIAS, command, formatBytes, formatSentence, plural, visible } from "../../format";
+import { nodeRemoval } from "../../session";
 import {
   Checkbox,
   Dialog,
@@ -92,19 +93,35 @@ export function AddDialog() {
   );
 }
 
-export function RemoveDialog({ target, force }: { target: string; force: boolean }) {
+export function RemoveDialog({
+  drive,
+  status,
+  force,
+}: {
+  drive: LayoutDrive;
+  status: LayoutStatus;
+  force: boolean;
+}) {
+  const { endpoint: target, node } = drive;
+  const own = status.drives.filter((other) => other.node === status.respondingNode);
+  const isOwnNodeLeaving =
+    node === status.respondingNode && own.every((other) => other.role !== "active");
+  const usable = status.drives.filter((other) => other.online && other.node !== node);
+  const others = [...new Set(usable.map((other) => other.node))];
   const props = {
     title: `Remove ${visible(target)}?`,
     submitLabel: "Remove",
     success: "Drive removed",
     danger: true,
     command: layoutCommand("remove", force && "--force", target),
-    onSubmit: (headers?: Record<string, string>) =>
-      admin("POST", "layout/remove", {
+    async onSubmit(headers?: Record<string, string>) {
+      await admin("POST", "layout/remove", {
         headers,
         query: { force },
         json: { targets: [target] },
-      }),
+      });
+      if (isOwnNodeLeaving && own.length === 1) nodeRemoval.value = { node, others };
+    },
   };
   return force ? (
     <PasswordDialog {...props} typeToConfirm="destroyed">
@@ -116,6 +133,12 @@ export function RemoveDialog({ target, force }: { target: string; force: boolean
   ) : (
     <FormDialog {...props} onSubmit={() => props.onSubmit()}>
       <p>The drive leaves the deployment permanently.</p>
+      {isOwnNodeLeaving && (
+        <Notice tone="warning">
+          {node} serves this console, and exits once its last drive is removed. Continue on another
+          node then.
+        </Notice>
+      )}
     </FormDialog>
   );
 }

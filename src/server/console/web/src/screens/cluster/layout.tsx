@@ -132,7 +132,10 @@ function LayoutCard({ status }: { status: LayoutStatus }) {
               align: "right",
               optional: true,
             },
-            { header: "", cell: (drive) => mayChange && <DriveMenu drive={drive} /> },
+            {
+              header: "",
+              cell: (drive) => mayChange && <DriveMenu drive={drive} status={status} />,
+            },
           ]}
         />
       </div>
@@ -187,7 +190,7 @@ function DriveStatus({ drive }: { drive: LayoutDrive }) {
   return <Status tone="danger">{drive.lost ? "Lost" : "Offline"}</Status>;
 }
 
-function DriveMenu({ drive }: { drive: LayoutDrive }) {
+function DriveMenu({ drive, status }: { drive: LayoutDrive; status: LayoutStatus }) {
   const { endpoint, node } = drive;
   const isDraining = drive.role === "draining" || drive.role === "drained";
   const isUnneeded =
@@ -195,7 +198,7 @@ function DriveMenu({ drive }: { drive: LayoutDrive }) {
   const plan = (edits: { drain?: string; undrain?: string }) => () =>
     openDialog(<PlanDialog {...edits} />);
   const remove = (force: boolean) => () =>
-    openDialog(<RemoveDialog target={endpoint} force={force} />);
+    openDialog(<RemoveDialog drive={drive} status={status} force={force} />);
   return (
     <Menu
       label={`Actions for ${visible(endpoint)}`}

@@ -1,9 +1,9 @@
 import { Ban, HardDrive, TriangleAlert, X } from "lucide-preact";
-import { driveStone } from "../../api/health";
+import { driveStone, setName } from "../../api/health";
 import type { FaultMap, MapDrive, MapSet } from "../../api/schema";
 import { Badge, Checkbox, Status, StoneRing } from "../../ui";
 import { toggle } from "../common/fields";
-import { DRIVE_STATES, formatTolerance } from "./status";
+import { DRIVE_STATES, OfflineStatus, formatTolerance } from "./status";
 
 /** Above this number of erasure sets, drives are drawn without their names. */
 const LABELLED_SETS_MAX = 2;
@@ -37,7 +37,7 @@ export function DriveMap({ map, failures, onChange }: Props) {
           </tr>
         </thead>
         <tbody>
-          {map.nodes.map(({ address, online, leader }) => (
+          {map.nodes.map(({ address, online, unused, leader }) => (
             <tr key={address}>
               <th scope="row">
                 <div class="row">
@@ -47,7 +47,7 @@ export function DriveMap({ map, failures, onChange }: Props) {
                     onChange={() => select("node", address)}
                   />
                   {!online ? (
-                    <Status tone="danger">Offline</Status>
+                    <OfflineStatus isExpected={unused} />
                   ) : (
                     leader && <Badge>Leader</Badge>
                   )}
@@ -86,7 +86,7 @@ function SetHeading({ set }: { set: MapSet }) {
         size={72}
       />
       <div>
-        <strong>Set {set.set + 1}</strong>
+        <strong>{setName(set)}</strong>
         <div class="muted">
           {set.data} data + {set.parity} parity
         </div>
@@ -123,7 +123,7 @@ function DriveButton({
       ? { tone: "unused", label: "Offline, not in use" }
       : DRIVE_STATES[drive.state];
   const Icon = { assumed: Ban, danger: X, warning: TriangleAlert }[tone] ?? HardDrive;
-  const description = `${drive.path}: ${label}${drive.holdsObject ? ", stores the object" : ""}`;
+  const description = `${drive.path}: ${label}${drive.holdsObject ? ", has a record of the key" : ""}`;
   return (
     <button
       type="button"

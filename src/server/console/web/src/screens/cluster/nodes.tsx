@@ -18,12 +18,18 @@ import {
 import { Intro, capitalize } from "../common/layout";
 import { Findings, isFreeze, unfreeze } from "./findings";
 import { RolloutCard, confirmRollout, isUnfinished, useUpdateStatus } from "./rollout";
-import { POLLING, Usage } from "./status";
+import { OfflineStatus, POLLING, Usage } from "./status";
 
-const NODE_TONES = { online: "ok", initializing: "warning", offline: "danger" } as const;
+const NODE_TONES = { online: "ok", initializing: "warning" } as const;
 
 const sumSpace = (node: NodeInfo, field: "totalspace" | "availspace") =>
   node.drives.reduce((sum, drive) => sum + (drive[field] ?? 0), 0);
+
+function describeDrives({ drives }: NodeInfo): string {
+  const working = drives.filter((drive) => drive.state === "ok").length;
+  const drained = drives.filter((drive) => drive.drained).length;
+  return `${working} of ${drives.length}${drained ? `, ${drained} drained` : ""}`;
+}
 
 export function Nodes() {
   const info = useQuery((signal) => admin("GET", "info", { signal }), [], POLLING);
@@ -64,20 +70,24 @@ export function Nodes() {
                 cell: (node) => (
                   <>
                     {node.endpoint} {roleOf(node)?.leader && <Badge>Leader</Badge>}{" "}
-                    {roleOf(node)?.drained && <Badge>Drained</Badge>}
+                    {roleOf(node)?.drained && <Badge>In maintenance</Badge>}
                   </>
                 ),
                 sort: (node) => node.endpoint,
               },
               {
                 header: "Status",
-                cell: ({ state }) => <Status tone={NODE_TONES[state]}>{capitalize(state)}</Status>,
+                cell: ({ state, unused }) =>
+                  state === "offline" ? (
+                    <OfflineStatus isExpected={unused} />
+                  ) : (
+                    <Status tone={NODE_TONES[state]}>{capitalize(state)}</Status>
+                  ),
                 sort: (node) => node.state,
               },
               {
                 header: "Drives",
-                cell: ({ drives }) =>
-                  `${drives.filter((drive) => drive.state === "ok").length} of ${drives.length}`,
+                cell: describeDrives,
               },
               {
                 header: "Used",
@@ -150,11 +160,11 @@ function DrainMenu({
     runAction(() => admin("POST", "node/undrain", { query: { node } }), "Node returned to service");
   const drain = () =>
     confirmRollout(status, {
-      title: `Drain ${node}?`,
+      title: `Start maintenance of ${node}?`,
       message:
-        "The node hands over its leases and fails its readiness probe, so that you can stop it for maintenance.",
-      submitLabel: "Drain",
-      success: "Drain started",
+        "The node hands over its leases and fails its readiness probe, so that you can stop it. Its data stays on it. To move the data away, drain the node under Layout.",
+      submitLabel: "Start maintenance",
+      success: "Maintenance started",
       command: command("admin", "node", "drain", ALIAS, node),
       start: (confirm) => admin("POST", "node/drain", { query: { node, confirm } }),
     });
@@ -162,7 +172,9 @@ function DrainMenu({
     <Menu
       label={`Actions for ${node}`}
       items={[
-        isDrained ? { label: "Undrain", onSelect: undrain } : { label: "Drain", onSelect: drain },
+        isDrained
+          ? { label: "End maintenance", onSelect: undrain }
+          : { label: "Start maintenance", onSelect: drain },
       ]}
     />
   );

@@ -2,7 +2,7 @@ import { Crosshair } from "lucide-preact";
 import { useRef, useState } from "preact/hooks";
 import { describeHealth, fetchAdvisor, fetchFaultTolerance } from "../../api/health";
 import type { FaultMap } from "../../api/schema";
-import { formatBytes, formatDuration, plural, visible } from "../../format";
+import { formatDuration, plural, visible } from "../../format";
 import { href, navigate, route } from "../../router";
 import { may } from "../../session";
 import {
@@ -17,6 +17,7 @@ import {
   useQuery,
 } from "../../ui";
 import { BucketField, useFields } from "../common/fields";
+import { CapacityCard } from "./capacity";
 import { Findings, isFreeze } from "./findings";
 import { DriveMap, type Failures } from "./map";
 import { POLLING, formatTolerance } from "./status";
@@ -29,7 +30,7 @@ export function Overview() {
   const [failures, setFailures] = useState(NO_FAILURES);
   const query = useQuery(
     (signal) => fetchFaultTolerance(signal, { ...failures, bucket, key }),
-    [failures],
+    [failures, bucket, key],
     POLLING,
   );
   const findings = useQuery(fetchAdvisor, [], POLLING).data?.findings ?? [];
@@ -56,6 +57,7 @@ export function Overview() {
         <>
           <Summary map={map} isFrozen={findings.some(isFreeze)} />
           <Findings findings={findings} />
+          {map.capacity && <CapacityCard capacity={map.capacity} />}
           <Card
             flush
             title="Drives by node and erasure set"
@@ -64,16 +66,7 @@ export function Overview() {
           >
             <DriveMap map={map} failures={failures} onChange={setFailures} />
           </Card>
-          {key && (
-            <Notice tone="info">
-              {visible(`${bucket}/${key}`)} is stored on{" "}
-              {plural(
-                map.sets.flatMap((set) => set.drives).filter((drive) => drive.holdsObject).length,
-                "reachable drive",
-              )}
-              , outlined above.
-            </Notice>
-          )}
+          {key && <Location map={map} name={visible(`${bucket}/${key}`)} />}
           {map.stateAgeSecs > STALE_STATE_SECS && (
             <Notice tone="warning">
               This node last confirmed the cluster state {formatDuration(map.stateAgeSecs)} ago.
@@ -116,13 +109,25 @@ function Summary({ map, isFrozen }: { map: FaultMap; isFrozen: boolean }) {
             hint={tolerance ? margin : cause}
           />
         ))}
-        <Stat
-          label="Usable space"
-          value={`${formatBytes(map.usableFreeBytes)} free`}
-          hint={`of ${formatBytes(map.usableBytes)}`}
-        />
       </div>
     </section>
+  );
+}
+
+function Location({ map, name }: { map: FaultMap; name: string }) {
+  if (!map.object) return null;
+  const holders = map.sets.flatMap((set) => set.drives).filter((drive) => drive.holdsObject);
+  const drives = `${plural(holders.length, "reachable drive")}, outlined above`;
+  const text = {
+    stored: `is stored on ${drives}`,
+    deleteMarker: `is deleted. Its delete marker and any older versions are on ${drives}`,
+    missing: "does not exist. It was deleted, or the key is mistyped",
+    unreadable: `cannot be read. It has records, possibly of a deletion, on ${drives}`,
+  }[map.object];
+  return (
+    <Notice tone={map.object === "stored" ? "info" : "warning"}>
+      {name} {text}.
+    </Notice>
   );
 }
 

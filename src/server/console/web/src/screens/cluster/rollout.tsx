@@ -87,7 +87,9 @@ export function RolloutCard({
   rollout: RolloutStatus;
   nodes: NodeUpdateStatus[];
 }) {
-  const { kind, state, version, dryRun, message } = rollout;
+  const { state, version, dryRun, message } = rollout;
+  // In the console, a drain moves data.
+  const kind = rollout.kind === "drain" ? "maintenance" : rollout.kind;
   const total = nodes.filter((node) => node.phase).length;
   const done = nodes.filter(
     ({ phase }) => phase === "done" || (dryRun && phase === "staged"),

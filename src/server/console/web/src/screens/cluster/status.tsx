@@ -1,6 +1,6 @@
 import type { MapDrive, Tolerance } from "../../api/schema";
 import { formatBytes, plural } from "../../format";
-import { Meter, type Tone } from "../../ui";
+import { Meter, Status, type Tone } from "../../ui";
 
 /** The query options of views that follow the cluster's state. */
 export const POLLING = { refreshMs: 3000 };
@@ -14,6 +14,15 @@ export const DRIVE_STATES: Record<MapDrive["state"], { tone: Tone; label: string
   full: { tone: "warning", label: "Full" },
   offline: { tone: "danger", label: "Offline" },
 };
+
+/** `isExpected` marks hardware that was drained, and so may be switched off. */
+export function OfflineStatus({ isExpected }: { isExpected?: boolean }) {
+  return isExpected ? (
+    <Status tone="neutral">Offline, not in use</Status>
+  ) : (
+    <Status tone="danger">Offline</Status>
+  );
+}
 
 /** Describes how many further failures are tolerated, such as "2 drives or 1 node". */
 export function formatTolerance(tolerance: Tolerance | null): string {

@@ -76,8 +76,9 @@ const ARCHIVES: Archive[] = [
     exportAction: "admin:ExportBucketMetadata",
     importAction: "admin:ImportBucketMetadata",
     description:
-      "Policies, tags, versioning, default encryption and quotas. Objects, and buckets without such settings, are not included.",
-    importWarning: MERGE_WARNING,
+      "Policies, ACLs, tags, versioning, object lock, default encryption, quotas, CORS and websites, and lifecycle, replication and notification rules. Objects, and buckets without such settings, are not included.",
+    importWarning:
+      "Settings of buckets with the same name are replaced. Imported lifecycle rules apply at once and can delete objects, and object lock cannot be switched off again. Replication rules are not imported.",
     importCommand: command("admin", "cluster", "bucket", "import", ALIAS, "buckets.zip"),
     startExport: () => runAction(() => download("export-bucket-metadata", "buckets.zip")),
     async upload(body) {
