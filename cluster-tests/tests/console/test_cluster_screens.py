@@ -189,7 +189,7 @@ def test_first_page_shows_findings_and_marks_public_buckets(open_console):
         bucket, mc = server.bucket(), client(server)
         console = open_console(server.console_url).sign_in()
         health = console.region("Cluster health")
-        expect(health).to_contain_text("HealthyNo protection against the failure of the disk")
+        expect(health).to_contain_text("not protected against a disk failureNo protection against the failure")
         console.audit("home-healthy")
 
         mc("anonymous", "set", "public", f"{ALIAS}/{bucket}")

@@ -85,12 +85,12 @@ def test_single_node_reports_bad_releases_then_updates_and_finalizes(cluster, re
 def test_node_is_drained_and_all_nodes_restart(cluster, console):
     node = cluster.nodes[0]
     console.click("Nodes", "link")
-    console.select_action(node.address, "Drain")
-    console.submit("Drain")
+    console.select_action(node.address, "Start maintenance")
+    console.submit("Start maintenance")
     assert cluster.wait_for_end()["state"] == "done"
-    expect(console.row(node.address)).to_contain_text("Drained")
+    expect(console.row(node.address)).to_contain_text("In maintenance")
     assert not node.is_ready()
-    console.select_action(node.address, "Undrain")
+    console.select_action(node.address, "End maintenance")
     wait_until("the node is ready", node.is_ready, 60)
 
     console.click("Restart all nodes")
