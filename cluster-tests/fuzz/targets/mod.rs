@@ -95,6 +95,8 @@ pub(crate) const ALL: &[Target] = &[
     Target::new("drive_identity", drive::fuzz::drive_identity),
     Target::new("version_record", cluster::version_record),
     Target::new("envelope", cluster::envelope),
+    Target::new("audit_segment", audit_history::fuzz::segment),
+    Target::new("audit_manifest", audit_history::fuzz::manifest),
     // MinIO's drives.
     Target::new("minio_xl_meta", minio_drives::fuzz::xl_meta),
     Target::new("minio_s2", minio_drives::fuzz::s2),

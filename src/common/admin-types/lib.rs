@@ -29,6 +29,7 @@
 pub mod access;
 pub mod access_keys;
 pub mod advisor;
+pub mod audit;
 pub mod batch;
 pub mod buckets;
 pub mod bulk;
