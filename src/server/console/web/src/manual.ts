@@ -30,6 +30,7 @@ const HELP_PAGES = new Map([
   ["activity", "monitor/metrics.md"],
   ["activity/busiest", "operate/tenants.md"],
   ["activity/limits", "operate/tenants.md"],
+  ["activity/audit", "monitor/audit-history.md"],
   ["activity/trace", "monitor/logs-and-audit.md"],
   ["activity/logs", "monitor/logs-and-audit.md"],
   ["activity/background", "operate/jobs.md"],

@@ -126,6 +126,12 @@ export const TABS = {
       keywords: "users buckets top",
     },
     { id: "limits", label: "Rate limits", actions: ["admin:ServerInfo"] },
+    {
+      id: "audit",
+      label: "Audit history",
+      actions: ["admin:ReadAuditHistory"],
+      keywords: "who deleted denials",
+    },
     { id: "trace", label: "Trace", actions: ["admin:ServerTrace"] },
     { id: "logs", label: "Logs", actions: ["admin:ConsoleLog"] },
     { id: "background", label: "Background jobs", actions: ["admin:Heal"] },

@@ -1,3 +1,4 @@
+import { AuditSearch } from "../audit/search";
 import { TabbedPage } from "../common/tabbed-page";
 import { BackgroundJobs } from "./background-jobs";
 import { Diagnostics } from "./diagnostics";
@@ -12,6 +13,7 @@ const VIEWS = {
   metrics: Metrics,
   busiest: Busiest,
   limits: RateLimits,
+  audit: AuditSearch,
   trace: Trace,
   logs: Logs,
   background: BackgroundJobs,

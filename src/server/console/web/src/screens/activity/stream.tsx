@@ -2,7 +2,7 @@
 
 import { Download, Pause, Play } from "lucide-preact";
 import type { ComponentChildren } from "preact";
-import { useEffect, useState } from "preact/hooks";
+import { useEffect, useRef, useState } from "preact/hooks";
 import { ApiError, adminStream, type AdminQuery, type AdminResponse } from "../../api/client";
 import { Button, ErrorNotice, IconButton, Status, saveFile } from "../../ui";
 
@@ -27,11 +27,13 @@ function usePageVisible(): boolean {
  *
  * Hidden tabs disconnect, because all tabs share the browser's six connections to a host.
  * `identify` removes the duplicates of a stream that repeats recent entries on each connection.
+ * `describeGap` returns the entry for a period in which the stream was not connected.
  */
 export function useStream<P extends "log" | "trace">(
   path: P,
   query: AdminQuery<"GET", P>,
   identify?: (entry: AdminResponse<"GET", P>) => string,
+  describeGap?: (from: Date, to: Date) => AdminResponse<"GET", P>,
 ) {
   type Entry = AdminResponse<"GET", P> & { id: string | number; time?: string | null };
   const [entries, setEntries] = useState<Entry[]>([]);
@@ -40,7 +42,12 @@ export function useStream<P extends "log" | "trace">(
   const isActive = usePageVisible() && !isPaused;
   const queryKey = JSON.stringify(query);
 
-  useEffect(() => setEntries([]), [queryKey]);
+  const gapStart = useRef<Date | undefined>(undefined);
+
+  useEffect(() => {
+    setEntries([]);
+    gapStart.current = undefined;
+  }, [queryKey]);
   useEffect(() => {
     if (!isActive) return;
     const controller = new AbortController();
@@ -48,7 +55,17 @@ export function useStream<P extends "log" | "trace">(
     const received: Entry[] = [];
     const receive = (entry: AdminResponse<"GET", P>) =>
       received.push(Object.assign({ id: identify?.(entry) ?? nextEntryId++ }, entry));
-    const timer = setInterval(() => {
+    let isConnected = false;
+    const onOpen = () => {
+      setError(undefined);
+      if (gapStart.current && describeGap) receive(describeGap(gapStart.current, new Date()));
+      [isConnected, gapStart.current] = [true, undefined];
+    };
+    const onClose = () => {
+      if (isConnected) gapStart.current = new Date();
+      isConnected = false;
+    };
+    const render = () => {
       const batch = received.splice(0).slice(-ENTRIES_MAX).reverse();
       if (batch.length === 0) return;
       setEntries((old) => {
@@ -57,15 +74,11 @@ export function useStream<P extends "log" | "trace">(
           .sort((a, b) => (b.time ?? "").localeCompare(a.time ?? ""))
           .slice(0, ENTRIES_MAX);
       });
-    }, RENDER_INTERVAL_MS);
+    };
+    const timer = setInterval(render, RENDER_INTERVAL_MS);
     const connect = async () => {
       try {
-        await adminStream(
-          "GET",
-          path,
-          { query, signal, onOpen: () => setError(undefined) },
-          receive,
-        );
+        await adminStream("GET", path, { query, signal, onOpen }, receive).finally(onClose);
       } catch (error) {
         if (signal.aborted) return;
         setError(error);
@@ -75,6 +88,8 @@ export function useStream<P extends "log" | "trace">(
     };
     connect();
     return () => {
+      onClose();
+      render();
       controller.abort();
       clearInterval(timer);
     };

@@ -8,6 +8,7 @@ import {
   Dialog,
   Empty,
   IconButton,
+  Notice,
   Status,
   Table,
   openDialog,
@@ -18,15 +19,33 @@ import { EntryTime, StreamControls, useStream } from "./stream";
 /** In lower case, each is the query parameter that selects it. */
 const KINDS = ["S3", "Storage", "Internal", "Healing", "Scanner", "KMS"];
 
+/** The name under which the server reports the events that it dropped. */
+const GAP = "trace.Notice";
+
+function describeGap(from: Date, to: Date): TraceEntry {
+  const period = `${from.toLocaleTimeString()} to ${to.toLocaleTimeString()}`;
+  const error = `Not traced from ${period}: the page was hidden, paused or disconnected.`;
+  const time = from.toISOString();
+  return { type: 0, nodename: "", funcname: GAP, time, path: "", dur: 0, error };
+}
+
+/** Returns the user behind the credential, or else the access key that the request claimed. */
+function describeCaller({ custom }: TraceEntry): string {
+  const claimed = custom?.accessKey ? `Unauthenticated, as ${custom.accessKey}` : "";
+  return custom?.login || custom?.user || claimed;
+}
+
 export function Trace() {
   const [kind, setKind] = useState("S3");
   const [errorsOnly, setErrorsOnly] = useState(false);
   const [slowOnly, setSlowOnly] = useState(false);
-  const stream = useStream("trace", {
+  const query = {
     [kind.toLowerCase()]: true,
     err: errorsOnly,
     threshold: slowOnly ? "100ms" : undefined,
-  });
+  };
+  const stream = useStream("trace", query, undefined, describeGap);
+  const gap = stream.entries.find((entry) => entry.funcname === GAP);
   return (
     <>
       <StreamControls stream={stream}>
@@ -34,16 +53,25 @@ export function Trace() {
         <Checkbox label="Errors only" checked={errorsOnly} onChange={setErrorsOnly} />
         <Checkbox label="Slower than 100 ms" checked={slowOnly} onChange={setSlowOnly} />
       </StreamControls>
+      {gap && (
+        <Notice tone="warning" title="This trace has gaps">
+          {gap.error}
+        </Notice>
+      )}
       <Table
         label="Operations"
         rows={stream.entries}
         rowKey={(entry) => entry.id}
-        search={({ funcname, path, nodename, custom, http }) =>
+        search={({ funcname, path, nodename, custom, error, http }) =>
           [
             funcname,
             path,
             nodename,
             custom?.accessKey,
+            custom?.user,
+            custom?.login,
+            error,
+            http?.response.headers?.["X-Amz-Request-Id"],
             http?.request.client,
             http?.response.statuscode,
           ].join(" ")
@@ -57,10 +85,17 @@ export function Trace() {
           { header: "Time", cell: (entry) => <EntryTime time={entry.time} />, optional: true },
           { header: "Result", cell: (entry) => <Result entry={entry} /> },
           { header: "Operation", cell: (entry) => entry.funcname },
-          { header: "Path", cell: (entry) => <div class="stream-text">{visible(entry.path)}</div> },
           {
-            header: "Access key",
-            cell: (entry) => visible(entry.custom?.accessKey ?? ""),
+            header: "Path",
+            cell: (entry) => (
+              <div class="stream-text">
+                {visible((entry.funcname === GAP && entry.error) || entry.path)}
+              </div>
+            ),
+          },
+          {
+            header: "User",
+            cell: (entry) => visible(describeCaller(entry)),
             optional: true,
           },
           { header: "Node", cell: (entry) => entry.nodename, optional: true },
@@ -85,6 +120,7 @@ export function Trace() {
 
 function Result({ entry }: { entry: TraceEntry }) {
   const status = entry.http?.response.statuscode;
+  if (entry.funcname === GAP) return <Status tone="warning">Gap</Status>;
   if (!status)
     return entry.error ? <Status tone="danger">Failed</Status> : <Status tone="ok">OK</Status>;
   return (

@@ -45,6 +45,7 @@ const TABS = [
     View: Lock,
     actions: ["s3:GetObjectRetention", "s3:GetObjectLegalHold"],
   },
+  { id: "history", label: "History", View: History, actions: ["admin:ReadAuditHistory"] },
 ] as const;
 
 const ENCRYPTION_NAMES: Record<string, string> = { AES256: "SSE-S3", "aws:kms": "SSE-KMS" };
@@ -60,7 +61,9 @@ export function DetailsPanel({ object }: { object: ObjectRef }) {
   // Requests without a version address the current object, which a view of the past must not do.
   const historyOnly = asOf && !object.versionId;
   const tabs = TABS.filter(({ id, actions }) =>
-    historyOnly ? id === "versions" : id === tabId || !actions || mayAny(actions, object),
+    historyOnly
+      ? id === "versions"
+      : id === tabId || !actions || mayAny(actions, id === "history" ? undefined : object),
   );
   const tab = tabs.find(({ id }) => id === tabId) ?? tabs[0]!;
   const panel = useRef<HTMLElement>(null);
@@ -194,6 +197,11 @@ function Metadata({ head }: { head: ObjectHead }) {
       )}
     </>
   );
+}
+
+function History({ object }: { object: ObjectRef }) {
+  const module = useQuery(() => import("../audit/object-history"), []);
+  return <Async query={module}>{(it) => <it.ObjectHistory object={object} />}</Async>;
 }
 
 function Tags({ object }: { object: ObjectRef }) {

@@ -57,7 +57,7 @@ export function Explainer({ initial, drafts }: Props) {
     bucket: initial.bucket ?? "",
     key: initial.key ?? "",
   });
-  const [anonymous, setAnonymous] = useState(false);
+  const [anonymous, setAnonymous] = useState(initial.anonymous === "true");
   const [pairs, setPairs] = useState<{ key: string; value: string }[]>([]);
   const context: Record<string, string[]> = Object.create(null);
   for (const { key, value } of pairs) if (key) (context[key] ??= []).push(value);
@@ -90,7 +90,7 @@ export function Explainer({ initial, drafts }: Props) {
           command={drafts ? undefined : line}
           onSubmit={async () => setSubmitted(request)}
         >
-          {mayNameOthers && (
+          {(mayNameOthers || initial.anonymous) && (
             <Checkbox label="Anonymous request" checked={anonymous} onChange={setAnonymous} />
           )}
           <div class="field-columns">
