@@ -6,6 +6,7 @@ pub(crate) mod delete;
 pub(crate) mod force_delete;
 pub(crate) mod foreign;
 pub(crate) mod form;
+pub(crate) mod key_report;
 pub(crate) mod lock;
 pub(crate) mod lookup;
 pub(crate) mod new_version;

@@ -357,6 +357,8 @@ impl S3Handler {
                 _ => Err(not_implemented(&request.op)),
             };
         };
+        info.action = Some(action.as_str());
+        info.is_foreign = request.foreign.is_some();
         self.refresh_if_bucket_unknown(&request.op, &mut authenticated)
             .await?;
         if authenticated.is_link() {

@@ -196,6 +196,11 @@ impl S3Response {
         self.with_header(CONTENT_LENGTH, &len.to_string())
     }
 
+    /// Returns the value of a header that has been set.
+    pub(crate) fn header(&self, name: &HeaderName) -> Option<&str> {
+        self.inner.headers().get(name)?.to_str().ok()
+    }
+
     pub(crate) fn finish(self) -> Response<ResponseBody> {
         self.inner
     }

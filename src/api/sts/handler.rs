@@ -100,8 +100,11 @@ impl StsHandler {
         let (parts, incoming) = request.into_parts();
         let id = new_request_id();
         let span = request_span(id);
+        let mut served = RequestInfo {
+            request_id: Some(id),
+            ..RequestInfo::default()
+        };
         let id = id.to_string();
-        let mut served = RequestInfo::default();
         let result = self.issue_credentials(&parts, incoming, caller, &id, &mut served);
         let result = result.instrument(span).await;
         let error_status = result.as_ref().err().map(|error| error.code.status());
@@ -179,6 +182,17 @@ impl StsHandler {
         let (key_id, key) = key.map_err(|error| map_propose_error(&error))?;
         let (token, secret) = key.issue(key_id, &session);
         self.iam.sessions().record(&session, now);
+        let login = match &request.auth {
+            AuthMethod::Ldap(login, _) => Some(login.as_str()),
+            _ => iam::display_name(&session.claims),
+        };
+        let root = authenticated.state.root.as_ref();
+        let root = root.map(|root| root.access_key.as_str());
+        served.issued = Some(Box::new(iam::IssuedSession {
+            user: session.owner.user().or(root).unwrap_or_default().to_owned(),
+            login: login.unwrap_or_default().to_owned(),
+            access_key: session.access_key.clone(),
+        }));
         tracing::debug!(owner = ?session.owner, session = session.access_key, ?duration, "issued temporary credentials");
         let federated = match (&session.owner, authenticated.grant) {
             // MinIO's format is `custom:<user>`.

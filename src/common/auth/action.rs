@@ -390,6 +390,8 @@ actions! {
         RemoveServiceAccount
         /// Remove members from a group, or remove an empty group.
         RemoveUserFromGroup
+        /// Search and verify the audit history of all users and buckets.
+        ReadAuditHistory
         /// Read the deployment's status.
         ServerInfo
         /// Trace requests.

@@ -229,6 +229,17 @@ table! {
         AUDIT_FILE: PathBuf = path();
     }
 
+    pub mod audit = Runtime("audit", "the searchable history of changes and denials") {
+        /// Keep the [audit history](../monitor/audit-history.md). While it is off, no record is
+        /// added or removed.
+        HISTORY: bool = switch(), default("on");
+        /// Age at which records are removed.
+        HISTORY_RETENTION: Duration = duration!(such as "90d", at least "1s"), default("90d");
+        /// Most space for the records of all nodes, without parity.
+        HISTORY_SIZE: u64 = size!(at most "100GiB"),
+            unset("1% of the raw capacity, from 16 MiB to 10 GiB");
+    }
+
     pub mod audit_webhook = Targets("audit_webhook", "send audit records to webhooks") {
         /// Enable the webhook; on by default if it has an endpoint.
         ENABLE: bool = switch(), unset("`on`");

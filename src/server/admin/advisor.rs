@@ -149,7 +149,13 @@ fn check_node(address: &str, node: &NodeFacts, now_s: u64, findings: &mut Findin
     for name in &node.offline_webhooks {
         add(Check::LogTargetOffline, &format!("{name} is offline"));
     }
-    if node.lost_audit_records > 0 {
+    if node.audit_history.is_dropping {
+        let cause = node.audit_history.error.as_deref();
+        let cause = cause.unwrap_or("they arrive faster than they can be stored");
+        let condition = format!("records of the audit history are being dropped: {cause}");
+        add(Check::RecordsBeingDropped, &condition);
+    }
+    if node.lost_audit_records > 0 || node.audit_history.dropped > 0 {
         add(
             Check::RecordsDropped,
             "audit records were dropped since the last restart",

@@ -1,5 +1,6 @@
 //! Profiles and record inspection, and the other diagnostics.
 
+pub(crate) mod audit;
 pub(crate) mod locks;
 pub(crate) mod metrics;
 pub(crate) mod speedtest;

@@ -92,7 +92,10 @@ impl AdminHandler {
         let has_body = !incoming.is_end_stream();
         let id = new_request_id();
         let request_id = id.to_string();
-        let mut served = RequestInfo::default();
+        let mut served = RequestInfo {
+            request_id: Some(id),
+            ..RequestInfo::default()
+        };
         let result = self.try_serve(&parts, incoming, caller, &mut served);
         let result = result.instrument(request_span(id)).await;
         let failed = result.is_err();
@@ -136,6 +139,7 @@ impl AdminHandler {
         let now = self.cluster_state.now();
         let identified = self.authenticate(parts, now).await?;
         let operation = table::parse(parts.method.as_str(), path, query)?;
+        served.is_admin_change = operation.is_change();
         let route = operation.route();
         let is_console = is_console(parts);
         let mut admit = |identified: &AuthenticatedRequest| {

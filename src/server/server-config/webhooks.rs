@@ -6,7 +6,7 @@ use std::time::Duration;
 use http::Uri;
 use server_host::secret::Secret;
 use settings::Group;
-use settings::table::{LOGGER_WEBHOOK, audit_webhook as keys, telemetry};
+use settings::table::{LOGGER_WEBHOOK, audit, audit_webhook as keys, telemetry};
 
 use crate::error::Error;
 use crate::identity::trusted_ca_paths;
@@ -19,6 +19,12 @@ pub struct Webhooks {
     pub audit: Vec<Webhook>,
     /// A file that receives one line per request.
     pub audit_file: Option<PathBuf>,
+    /// Whether the audit history is kept.
+    pub keeps_history: bool,
+    /// The age at which its records are removed.
+    pub history_retention: Duration,
+    /// Its size limit in bytes, unless that follows from the capacity.
+    pub history_size: Option<u64>,
     /// Webhooks that receive every log line.
     pub log: Vec<Webhook>,
     /// CA files and directories for verifying the webhooks.
@@ -54,6 +60,9 @@ pub(crate) fn read(vars: &Variables, certs_dir: Option<&str>) -> Result<Webhooks
     Ok(Webhooks {
         audit: read_targets(vars, &keys::GROUP)?,
         audit_file: vars.optional(&telemetry::AUDIT_FILE)?,
+        keeps_history: vars.get(&audit::HISTORY)?,
+        history_retention: vars.get(&audit::HISTORY_RETENTION)?,
+        history_size: vars.optional(&audit::HISTORY_SIZE)?,
         log: read_targets(vars, &LOGGER_WEBHOOK)?,
         ca_paths: trusted_ca_paths(vars, certs_dir)?,
     })

@@ -93,6 +93,8 @@ pub struct Caller {
     pub scheme: Scheme,
     /// Whether the client is known to use TLS 1.3.
     pub is_tls13: bool,
+    /// The part of this process that sends the request for a user, such as `job`. Otherwise empty.
+    pub via: &'static str,
 }
 
 impl Caller {
@@ -101,6 +103,7 @@ impl Caller {
         address: SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 0),
         scheme: Scheme::Http,
         is_tls13: false,
+        via: "",
     };
 }
 
@@ -395,6 +398,7 @@ impl<S: Service> HttpServer<S> {
             address,
             scheme,
             is_tls13,
+            via: "",
         };
         match timeout(self.timeouts.header, negotiated).await {
             Ok(Ok(ConnectionKind::Http(stream))) => {

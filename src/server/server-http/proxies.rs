@@ -103,6 +103,7 @@ mod tests {
                 address,
                 scheme,
                 is_tls13: false,
+                via: "",
             },
             &map,
         );
@@ -136,6 +137,7 @@ mod tests {
                 address: from.parse().unwrap(),
                 scheme: Scheme::Http,
                 is_tls13: false,
+                via: "",
             };
             assert_eq!(
                 resolve_caller(&proxies, caller, headers).scheme,

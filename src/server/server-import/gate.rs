@@ -20,6 +20,7 @@ pub const IMPORT_CALLER: Caller = Caller {
     address: SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 1),
     scheme: Scheme::Https,
     is_tls13: true,
+    via: "import",
 };
 
 /// Responds like a starting node until the import admits clients.

@@ -10,6 +10,7 @@
 //! - Every request to a peer has a time limit.
 
 pub mod argument_sync;
+pub mod audit_history;
 pub mod bucket_usage;
 pub mod ca_rotation;
 pub mod capacity;

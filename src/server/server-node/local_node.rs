@@ -82,6 +82,8 @@ pub struct LocalNode {
     pub store: Arc<Store>,
     /// The cluster's own objects.
     pub internal: Arc<InternalBucket>,
+    /// The stored changes and denials of all nodes.
+    pub audit_history: audit_history::History,
     /// This node's replica of the cluster state.
     pub cluster_state: Arc<ClusterState>,
     /// The CA of the node certificates.

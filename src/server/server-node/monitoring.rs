@@ -42,6 +42,7 @@ impl MonitoredNode for LocalNode {
         self.prefix_scans.write_metrics(page);
         sources.notifier.write_metrics(page, &self.store);
         sources.sinks.audit.write_metrics(page);
+        self.audit_history.write_metrics(page);
         sources.sinks.auth_failures.write_metrics(page);
         sources.log_buffer.writer.write_metrics(page);
         // Release the channel first: a large page would delay the next count.

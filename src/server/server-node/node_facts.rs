@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use admin_types::audit::AuditNode;
 use admin_types::events::{LogTargetStatus, TargetStatus};
 use admin_types::import::ImportStatus;
 use admin_types::jobs::{JobKind, JobState};
@@ -67,6 +68,8 @@ pub struct NodeFacts {
     pub offline_webhooks: BTreeSet<String>,
     /// The number of audit records that it has dropped.
     pub lost_audit_records: u64,
+    /// The state of its part of the audit history.
+    pub audit_history: AuditNode,
     /// The targets of its audit records and log lines.
     pub log_targets: Vec<LogTargetStatus>,
     /// Its outgoing replication.
@@ -198,6 +201,7 @@ impl LocalNode {
                     .filter_map(|(name, is_up)| (!is_up).then_some(name))
                     .collect(),
                 lost_audit_records: audit.stats().iter().map(|target| target.lost).sum(),
+                audit_history: self.audit_history.node_status(),
                 log_targets: audit.status(),
                 replication: replication_facts(self.replicator.report(None).targets),
                 jobs: self.job_facts(),

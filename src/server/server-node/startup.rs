@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::Arc;
 
+use audit_history::Recorder;
 use cluster_state::ClusterState;
 use crypto::VersionMac;
 use drive::AUDIT_QUEUES;
@@ -22,6 +23,7 @@ use notify::Notifier;
 use replication::{ReplicationRules, Version};
 use s3_types::Domains;
 use server_config::{Config, Tls};
+use server_host::clock_ms;
 use server_host::shutdown::ServiceControl;
 use server_host::tasks::{Phase, TaskRegistry};
 use server_http::counters::Metrics;
@@ -209,10 +211,24 @@ impl StartupContext<'_> {
             domains: Domains::new(config.domains.iter().map(String::as_str)),
         };
         let (log, tasks) = (self.log_buffer, self.tasks.until(Phase::Exit));
+        let clock = Arc::downgrade(cluster_state);
+        let now_ms = move || {
+            clock
+                .upgrade()
+                .map_or_else(clock_ms, |it| it.now().as_millis())
+        };
+        let history = Recorder::new(Box::new(now_ms));
         let sinks = Arc::new(RequestSinks {
             trace: Broadcaster::new(),
             auth_failures: Arc::clone(self.auth_failures),
-            audit: Audit::new(node_info.clone(), &config.webhooks, queue, log, tasks)?,
+            audit: Audit::new(
+                node_info.clone(),
+                &config.webhooks,
+                queue,
+                log,
+                tasks,
+                history,
+            )?,
         });
         Ok(Arc::new(EventSources {
             node_info,

@@ -2,6 +2,7 @@
 
 pub mod audit;
 mod auth_failures;
+mod history;
 mod record;
 mod redact;
 mod throttle;
@@ -25,6 +26,7 @@ use tokio::time::timeout;
 use crate::broadcast::Broadcaster;
 use crate::delivery::Outbox;
 use crate::request_log::audit::Audit;
+use crate::request_log::history::ReadHead;
 
 /// How long a request waits for the writer of an audit queue, whose disk may hang.
 const WRITER_WAIT_MAX: Duration = Duration::from_secs(2);
@@ -51,6 +53,8 @@ pub struct RequestSinks {
 struct PendingRecord {
     sinks: Arc<RequestSinks>,
     audit_targets: Vec<Arc<Outbox>>,
+    /// Whether the audit history was on when the request began.
+    has_history: bool,
     record: Option<RequestRecord>,
 }
 
@@ -71,12 +75,14 @@ impl Drop for PendingRecord {
             return;
         };
         record.finish();
-        let record = Arc::new(record);
+        if self.has_history {
+            self.sinks.audit.add_to_history(&record);
+        }
         self.sinks
             .audit
             .record_request(&record, &self.audit_targets);
         if self.sinks.trace.has_subscribers() {
-            self.sinks.trace.publish(record);
+            self.sinks.trace.publish(Arc::new(record));
         }
     }
 }
@@ -89,16 +95,26 @@ impl<S: Service<Body: Unpin>> Service for RequestLogger<S> {
         mut request: Request<IncomingBody>,
         caller: Caller,
     ) -> Response<Self::Body> {
-        let caller = resolve_caller(&self.proxies, caller, request.headers());
+        let mut caller = resolve_caller(&self.proxies, caller, request.headers());
         // Before admission control: a delayed request holds only its connection.
         let failures = &self.sinks.auth_failures;
         let attempt = failures.begin(&mut request, caller.address.ip()).await;
         let audit_targets = self.sinks.audit.targets();
-        let is_recorded = self.sinks.trace.has_subscribers() || !audit_targets.is_empty();
-        let mut pending = is_recorded.then(|| PendingRecord {
-            sinks: Arc::clone(&self.sinks),
-            audit_targets,
-            record: Some(RequestRecord::begin(&mut request, caller)),
+        let recorder = self.sinks.audit.history();
+        let has_history = recorder.is_enabled();
+        caller.via = history::sender(&request, caller);
+        let is_kept = has_history && !history::is_read(request.method());
+        let is_recorded =
+            is_kept || self.sinks.trace.has_subscribers() || !audit_targets.is_empty();
+        let read = (has_history && !is_recorded).then(|| ReadHead::of(&request));
+        let mut pending = is_recorded.then(|| {
+            let sink = is_kept.then(|| history::object_sink(Arc::clone(recorder), caller));
+            PendingRecord {
+                sinks: Arc::clone(&self.sinks),
+                audit_targets,
+                has_history,
+                record: Some(RequestRecord::begin(&mut request, caller, sink)),
+            }
         });
         let record = pending.as_ref().and_then(|pending| pending.record.as_ref());
         let is_audited = record.is_some_and(|record| !record.is_internal());
@@ -115,6 +131,9 @@ impl<S: Service<Body: Unpin>> Service for RequestLogger<S> {
         attempt.finish(response.extensions().get());
         if let Some(record) = pending.as_mut().and_then(|pending| pending.record.as_mut()) {
             record.set_response(&response);
+        }
+        if let Some(denial) = read.and_then(|read| read.into_denial(caller, &response)) {
+            self.sinks.audit.add_to_history(&denial);
         }
         response.map(|body| RecordedBody { body, pending })
     }

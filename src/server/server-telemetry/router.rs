@@ -324,6 +324,7 @@ mod tests {
             address: ([127, 0, 0, 1], 1).into(),
             scheme: server_http::listen::Scheme::Http,
             is_tls13: false,
+            via: "",
         };
         let probed = router
             .try_probe(method, &path.parse().unwrap())

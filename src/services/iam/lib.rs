@@ -55,10 +55,10 @@ pub use incoming::{ConsoleRequest, IncomingBody, WebsiteRequest, read_body};
 pub use key_owner::LDAP_PROVIDER;
 pub use redact::{REDACTED, is_secret_name, redact_parameter, redact_query};
 pub use request::{REQUEST_ID, current_request_id, new_request_id, request_span, span_request_id};
-pub use request_context::{ClientConnection, RequestContext, base_conditions};
+pub use request_context::{ClientConnection, RequestContext, base_conditions, display_name};
 pub use request_info::{
-    ClientCertificate, ExternalLogin, OutcomeInBody, RequestInfo, RequestInfoCell, RequestObjects,
-    RequestedChanges, claimed_key, run_to_completion,
+    ClientCertificate, ExternalLogin, IssuedSession, ObjectChange, ObjectSink, OutcomeInBody,
+    RequestInfo, RequestInfoCell, RequestObjects, RequestedChanges, claimed_key, run_to_completion,
 };
 pub use session_registry::SessionRegistry;
 pub use simulator::{AccessSimulator, AppliedPolicy, PolicySource};

@@ -17,6 +17,7 @@ use s3_types::{ErrorCode, S3Error};
 use types::{BucketName, ObjectKey, Timestamp};
 
 use crate::authenticator::AuthenticatedRequest;
+use crate::federation::Claims;
 use crate::guardrails::Guardrails;
 use crate::key_owner::AccessKeyOwner;
 use crate::policy_cache::PolicyCache;
@@ -43,6 +44,8 @@ pub struct ClientConnection {
 /// The caller and condition key values of one request. Handlers obtain permits from it.
 pub struct RequestContext {
     identity: Identity,
+    /// Root's name, if the caller uses one of root's service accounts or sessions.
+    root_name: Option<String>,
     key_owner: Option<Arc<AccessKeyOwner>>,
     context: ConditionValues,
     /// Whether a client-supplied condition value exceeds the length limit, which denies the
@@ -75,7 +78,9 @@ impl RequestContext {
             is_overlong = conditions.is_overlong();
             set_owner_keys(&mut conditions, request.key_owner.as_deref());
         }
+        let is_for_root = matches!(identity, Identity::Root(_)) && key != root;
         Self {
+            root_name: root.filter(|_| is_for_root).map(str::to_owned),
             identity,
             key_owner: request.key_owner.clone(),
             context: conditions,
@@ -88,6 +93,19 @@ impl RequestContext {
     /// Returns the caller's identity.
     pub fn identity(&self) -> &Identity {
         &self.identity
+    }
+
+    /// Returns the name of the user who owns the caller's credential, also if that is root.
+    pub fn user_name(&self) -> Option<&str> {
+        let own = self.identity.access_key().map(|key| key.as_str());
+        self.identity.user().or(self.root_name.as_deref()).or(own)
+    }
+
+    /// Returns the name of an LDAP or OIDC user at their provider.
+    pub fn login_name(&self) -> Option<&str> {
+        let owner = self.key_owner()?;
+        let login = owner.login.as_deref();
+        login.or_else(|| display_name(owner.claims()?))
     }
 
     /// Returns whether the caller is the holder of a share link.
@@ -388,6 +406,7 @@ impl RequestContext {
     fn with_context(&self, context: ConditionValues) -> Self {
         Self {
             identity: self.identity.clone(),
+            root_name: self.root_name.clone(),
             key_owner: self.key_owner.clone(),
             context,
             is_overlong: self.is_overlong,
@@ -452,6 +471,13 @@ impl RequestContext {
         );
         policy_set.ok_or_else(|| ErrorCode::AccessDenied.into())
     }
+}
+
+/// Returns the claim of an OIDC user that serves best as a display name.
+pub fn display_name(claims: &Claims) -> Option<&str> {
+    let names = ["jwt:preferred_username", "jwt:email", "jwt:name"];
+    let name = names.iter().find_map(|name| claims.get(*name)?.first());
+    name.map(String::as_str)
 }
 
 fn over_budget() -> S3Error {

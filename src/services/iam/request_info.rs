@@ -25,7 +25,7 @@ const CREDENTIAL_ERRORS: [ErrorCode; 7] = [
 /// A response extension that describes the request, for metrics, traces and the audit log.
 #[derive(Clone, Default)]
 pub struct RequestInfo {
-    /// The ID of an S3 request.
+    /// The ID of the request.
     pub request_id: Option<types::RequestId>,
     /// The S3 operation, such as `PutObject`.
     pub operation: Option<&'static str>,
@@ -41,7 +41,54 @@ pub struct RequestInfo {
     pub changes: Option<RequestedChanges>,
     /// The claimed name if authentication failed; empty if the client gave none.
     pub failed_login: Option<String>,
+    /// The policy action of an S3 operation.
+    pub action: Option<&'static str>,
+    /// Whether it copies a change from another deployment.
+    pub is_foreign: bool,
+    /// Whether it is an admin operation that can change something.
+    pub is_admin_change: bool,
+    /// Whether it has passed keys to [`RequestInfoCell::report_key`].
+    pub has_reported_keys: bool,
+    /// The temporary credentials that an STS request has issued.
+    pub issued: Option<Box<IssuedSession>>,
 }
+
+/// Temporary credentials, without their secrets.
+#[derive(Clone)]
+pub struct IssuedSession {
+    /// The user who owns them.
+    pub user: String,
+    /// The user's name at an identity provider, or empty.
+    pub login: String,
+    /// Their access key.
+    pub access_key: String,
+}
+
+/// The change of a key that the path of its request does not name.
+#[derive(Default)]
+pub struct ObjectChange<'a> {
+    /// The policy action that it needs.
+    pub action: &'static str,
+    /// The bucket.
+    pub bucket: &'a str,
+    /// The key.
+    pub key: &'a str,
+    /// The version that it added or removed.
+    pub version: Option<types::VersionId>,
+    /// The size of a new object.
+    pub size: u64,
+    /// Whether it is a deletion.
+    pub is_deletion: bool,
+    /// Whether the deletion names a version.
+    pub is_permanent: bool,
+    /// Whether the version is a delete marker.
+    pub is_marker: bool,
+    /// `None` if it was interrupted, and may have taken effect.
+    pub result: Option<Result<(), ErrorCode>>,
+}
+
+/// Receives each [`ObjectChange`] at once, because a request can make any number of them.
+pub type ObjectSink = Box<dyn Fn(&RequestInfo, &ObjectChange<'_>) + Send + Sync>;
 
 /// Marks a response whose operation is still running. It has succeeded only if the body is complete,
 /// and otherwise failed with the [`S3Error`] that ends the body.
@@ -125,24 +172,45 @@ impl ExternalLogin {
 /// A change can take effect after the client has disconnected. There is then no response to carry
 /// the [`RequestInfo`].
 #[derive(Clone, Default)]
-pub struct RequestInfoCell(Arc<Mutex<RequestInfo>>);
+pub struct RequestInfoCell(Arc<CellState>);
+
+#[derive(Default)]
+struct CellState {
+    info: Mutex<RequestInfo>,
+    sink: Option<ObjectSink>,
+}
 
 impl RequestInfoCell {
+    /// Creates an empty cell that passes reported keys to `sink`.
+    pub fn new(sink: Option<ObjectSink>) -> Self {
+        let info = Mutex::default();
+        Self(Arc::new(CellState { info, sink }))
+    }
+
     /// Stores `info` in the request's cell and returns the cell, if the request has one.
     pub fn publish(head: &Parts, info: &RequestInfo) -> Option<Self> {
         let cell: &Self = head.extensions.get()?;
-        *cell.0.lock() = info.clone();
+        *cell.0.info.lock() = info.clone();
         Some(cell.clone())
     }
 
     /// Records the objects listed in the request body.
     pub fn set_objects(&self, objects: RequestObjects) {
-        self.0.lock().objects = Some(objects);
+        self.0.info.lock().objects = Some(objects);
     }
 
-    /// Takes the recorded information, leaving the cell empty.
-    pub fn take(&self) -> RequestInfo {
-        std::mem::take(&mut self.0.lock())
+    /// Reports the change of one key.
+    pub fn report_key(&self, change: &ObjectChange<'_>) {
+        if let Some(sink) = &self.0.sink {
+            let mut info = self.0.info.lock();
+            info.has_reported_keys = true;
+            sink(&info, change);
+        }
+    }
+
+    /// Returns the recorded information. It stays, for keys that are changed after a disconnect.
+    pub fn get(&self) -> RequestInfo {
+        self.0.info.lock().clone()
     }
 }
 

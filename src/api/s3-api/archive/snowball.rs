@@ -22,6 +22,7 @@ use types::{Etag, ObjectKey};
 use super::tar_entries::{TarEntry, read_entries};
 use crate::handler::S3Handler;
 use crate::object;
+use crate::object::key_report::KeyReport;
 use crate::request::S3Request;
 use crate::request::body::RequestBody;
 use crate::response::S3Response;
@@ -175,7 +176,9 @@ async fn write_entry(
 ) -> Result<(), S3Error> {
     let op = authorize_entry(handler, req, archive, entry.object).await?;
     let body = RequestBody::for_archive_entry(entry.size, entry.data, req.body_state.clone())?;
-    Box::pin(object::put::write(handler, op, req, body))
-        .await
-        .map(drop)
+    let key = op.key.clone();
+    let report = KeyReport::of_write(req, archive.bucket.as_str(), key.as_str(), entry.size);
+    let written = Box::pin(object::put::write(handler, op, req, body)).await;
+    report.finish_write(written.as_ref().map(|(response, _)| response));
+    written.map(drop)
 }

@@ -2,7 +2,6 @@
 
 use std::sync::OnceLock;
 
-use auth::Action;
 use futures_util::StreamExt;
 use http::StatusCode;
 use iam::RequestObjects;
@@ -15,6 +14,7 @@ use types::{BucketName, ObjectKey, VersionId};
 
 use crate::handler::S3Handler;
 use crate::object::conditions::preconditions;
+use crate::object::key_report::{KeyReport, deletion_action};
 use crate::object::{DELETE_MARKER, VERSION_ID, foreign, lock};
 use crate::request::S3Request;
 use crate::request::authorization::VersionTarget;
@@ -132,6 +132,10 @@ pub(crate) async fn delete_many(
     };
     let run_entry = |entry: &s3_types::DeleteEntry| {
         let object = entry.object.clone();
+        if let Err(error) = &object {
+            let report = KeyReport::of_deletion(&req, op.bucket.as_str(), &entry.key, None);
+            report.finish_deletion(Err(error));
+        }
         let req = &req;
         let bucket = &op.bucket;
         async move { delete_entry(handler, req, bucket, object?, charge).await }
@@ -156,7 +160,8 @@ pub(crate) async fn delete_many(
     Ok(S3Response::xml(StatusCode::OK, document))
 }
 
-/// Authorizes and deletes one entry of a `DeleteObjects` request. `charge` applies the rate limit.
+/// Authorizes, deletes and reports one entry of a `DeleteObjects` request. `charge` applies the
+/// rate limit.
 pub(super) async fn delete_entry(
     handler: &S3Handler,
     req: &S3Request,
@@ -164,10 +169,20 @@ pub(super) async fn delete_entry(
     object: ObjectToDelete,
     charge: impl FnOnce() -> Result<(), S3Error>,
 ) -> Result<Deleted, S3Error> {
-    let action = match object.version {
-        None => Action::DeleteObject,
-        Some(_) => Action::DeleteObjectVersion,
-    };
+    let report = KeyReport::of_deletion(req, bucket.as_str(), object.key.as_str(), object.version);
+    let result = try_delete_entry(handler, req, bucket, &object, charge).await;
+    report.finish_deletion(result.as_ref());
+    result
+}
+
+async fn try_delete_entry(
+    handler: &S3Handler,
+    req: &S3Request,
+    bucket: &BucketName,
+    object: &ObjectToDelete,
+    charge: impl FnOnce() -> Result<(), S3Error>,
+) -> Result<Deleted, S3Error> {
+    let action = deletion_action(object.version);
     let version = VersionTarget::new(bucket, &object.key, object.version);
     req.ctx.yield_if_busy().await;
     req.authorize(handler, action, version).await?;

@@ -17,6 +17,7 @@ use types::{BucketName, Etag, ObjectKey};
 
 use crate::handler::S3Handler;
 use crate::object;
+use crate::object::key_report::KeyReport;
 use crate::request::body::{BodyState, PayloadAuth, RequestBody};
 use crate::request::{HttpRequest, request_url};
 use crate::response::S3Response;
@@ -100,7 +101,11 @@ pub(crate) async fn post(
     let file = FormFile::new(&form, &buffered, rest_len);
     check_length(file.size(), &lengths)?;
     body.switch_to_form_file(file, buffered.freeze(), &declared);
-    let (response, etag) = object::put::write(handler, op, &req, body).await?;
+    let key = op.key.clone();
+    let report = KeyReport::of_write(&req, bucket.as_str(), key.as_str(), body.size());
+    let written = object::put::write(handler, op, &req, body).await;
+    report.finish_write(written.as_ref().map(|(response, _)| response));
+    let (response, etag) = written?;
     Ok(success_response(
         response,
         &form,

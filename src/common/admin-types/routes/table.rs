@@ -20,7 +20,7 @@ use super::parameters::{
 };
 use super::{OnNodes, Permission, Property, Request, Route, Target};
 use crate::{
-    access, access_keys as keys, advisor, batch, buckets, bulk, config, damage, diagnostics,
+    access, access_keys as keys, advisor, audit, batch, buckets, bulk, config, damage, diagnostics,
     events, fault_map, heal, history, iam, iam_archive, import, info, jobs, kms, layout, lifecycle,
     links, node_ca, parity, pools, prefixes, replication, secret, service, speed_test, standby,
     tenants, update,
@@ -697,6 +697,21 @@ routes! { $
         /// Streams log lines, starting with the last `limit` of each node.
         StreamLogs { node: Option<String>, limit: Option<u64> } = GET "log" AnyOf ["ConsoleLog"],
             Empty => Lines<Json<diagnostics::LogEntry>>, WithoutQuorum, DuringImport;
+        /// Searches the changes and denials of all nodes, newest first. `user` is a user, a login
+        /// name or an access key. `since` and `until` are RFC 3339 times. `limit` is at most 1,000.
+        SearchAudit {
+            bucket: Option<String>, key: Option<String>, prefix: Option<String>,
+            user: Option<String>, address: Option<String>, request_id "request-id": Option<String>,
+            kind: Option<String>, since: Option<String>, until: Option<String>,
+            marker: Option<String>, limit: Option<u32>
+        }: OnNodes = GET "audit/search" AnyOf ["ReadAuditHistory"],
+            Empty => Json<audit::AuditPage>;
+        /// Returns the size and the covered period of the audit history.
+        GetAuditStatus = GET "audit/status" AnyOf ["ReadAuditHistory"],
+            Empty => Json<audit::AuditStatus>;
+        /// Verifies the hash chains of the audit history. Spaces precede the result while it runs.
+        VerifyAudit = GET "audit/verify" AnyOf ["ReadAuditHistory"],
+            Empty => Lines<Json<audit::AuditVerification>>;
         /// Streams `n` samples of node metrics, in the format of `mc support top`.
         StreamMetrics {
             types: Option<u32>, count "n": Option<u32>, interval: Option<Duration>,

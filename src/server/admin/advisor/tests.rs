@@ -298,6 +298,12 @@ const CASES: &[Case] = &[
     (Check::RecordsDropped, |facts| {
         facts.node().lost_audit_records = 1
     }),
+    (Check::RecordsBeingDropped, |facts| {
+        facts.node().audit_history.is_dropping = true
+    }),
+    (Check::RecordsDropped, |facts| {
+        facts.node().audit_history.dropped = 1
+    }),
     (Check::ReplicationOffline, |facts| {
         facts.node().replication.offline.push("bucket".into())
     }),

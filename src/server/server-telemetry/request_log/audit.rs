@@ -1,11 +1,13 @@
-//! Sends audit records and log lines to the configured file and webhooks.
+//! Sends audit records and log lines to the configured file and webhooks, and to the audit history.
 
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
 
 use admin_types::events::{LogTargetStatus, NodeBacklogReport, UndeliveredEvent};
+use audit_history::{Kind, Record, Recorder, Settings};
 use futures_util::future::join_all;
+use lifecycle::ActionKind;
 use metrics_page::{Page, Scope, labels};
 use rpc::JoinKey;
 use s3_types::iso8601;
@@ -65,6 +67,7 @@ pub struct Audit {
     file: Option<Arc<Outbox>>,
     requests: Outboxes,
     log: Arc<Outboxes>,
+    history: Arc<Recorder>,
 }
 
 impl Audit {
@@ -80,6 +83,7 @@ impl Audit {
         storage: DiskQueue,
         log_buffer: &LogBuffer,
         tasks: &TaskGroup,
+        history: Recorder,
     ) -> io::Result<Self> {
         let file = webhooks.audit_file.as_deref();
         let file = file
@@ -88,6 +92,7 @@ impl Audit {
         let audit = Self {
             node_info,
             file,
+            history: Arc::new(history),
             log: Arc::new(Outboxes::new(storage.clone(), LOG_UNSYNCED_MAX)),
             requests: Outboxes::new(storage, 0),
         };
@@ -101,12 +106,17 @@ impl Audit {
         Ok(audit)
     }
 
-    /// Replaces the webhooks.
+    /// Replaces the webhooks, and the settings of the history.
     ///
     /// # Errors
     ///
     /// Fails if a webhook cannot be opened. The others are still updated.
     pub fn reconfigure(&self, webhooks: &Webhooks) -> io::Result<()> {
+        self.history.configure(Settings {
+            is_enabled: webhooks.keeps_history,
+            retention: webhooks.history_retention,
+            size: webhooks.history_size,
+        });
         let log = self.log.configure(&webhooks.log, &webhooks.ca_paths);
         self.requests
             .configure(&webhooks.audit, &webhooks.ca_paths)
@@ -129,6 +139,34 @@ impl Audit {
         }
     }
 
+    /// Returns the records of the audit history that are still in memory.
+    pub fn history(&self) -> &Arc<Recorder> {
+        &self.history
+    }
+
+    /// Adds a request to the history, if it is a change or was denied.
+    pub(crate) fn add_to_history(&self, request: &RequestRecord) {
+        request.add_to_history(&self.history, &self.node_info.domains);
+    }
+
+    /// Sends the record of an event of the cluster to the targets and the history.
+    fn push_event(&self, record: &Value) {
+        self.targets().iter().for_each(|target| target.push(record));
+        if self.history.is_enabled() {
+            let text = |name: &str| record[name].as_str().unwrap_or_default();
+            let is_denied = text("event").ends_with("Denied");
+            self.history.record(Record {
+                kind: if is_denied { Kind::Denied } else { Kind::Admin },
+                operation: text("event"),
+                address: text("remotehost"),
+                via: "cluster",
+                error: text("error"),
+                detail: &record["tags"].to_string(),
+                ..Record::default()
+            });
+        }
+    }
+
     /// Records a request of a joining node or an operator command.
     pub fn record_event(&self, event: &AuditEvent) {
         let mut record = json!({
@@ -145,9 +183,7 @@ impl Audit {
         if let Some(error) = &event.error {
             record["error"] = error.as_str().into();
         }
-        self.targets()
-            .iter()
-            .for_each(|target| target.push(&record));
+        self.push_event(&record);
     }
 
     /// Records that this node applied a new root credential for `user`, and which of root's access
@@ -164,9 +200,7 @@ impl Audit {
             "accessKey": user,
             "tags": { "remainingAccessKeys": access_keys },
         });
-        self.targets()
-            .iter()
-            .for_each(|target| target.push(&record));
+        self.push_event(&record);
     }
 
     /// Records that this node applied a phase of a rotation of the node CA.
@@ -180,13 +214,27 @@ impl Audit {
             "requestNode": self.node_info.node,
             "tags": { "generation": version.generation(), "phase": version.phase().as_str() },
         });
-        self.targets()
-            .iter()
-            .for_each(|target| target.push(&record));
+        self.push_event(&record);
     }
 
     /// Records a deletion, delete marker or aborted upload for a lifecycle rule.
     pub fn record_expiry(&self, bucket: &str, change: store::LifecycleChange<'_>) {
+        if self.history.is_enabled() {
+            // The version of a new delete marker is not known, only the one that it hides.
+            let is_marker = change.kind == ActionKind::AddDeleteMarker;
+            let version = change.version.filter(|_| !is_marker);
+            self.history.record(Record {
+                kind: Kind::Delete,
+                operation: "ILMExpiry",
+                via: Record::VIA_LIFECYCLE,
+                bucket,
+                key: change.key,
+                version: &version.map_or_else(String::new, |version| version.to_string()),
+                is_marker,
+                detail: &format!("{} by rule {}", change.kind.as_str(), change.rule),
+                ..Record::default()
+            });
+        }
         let targets = self.targets();
         if targets.is_empty() {
             return;

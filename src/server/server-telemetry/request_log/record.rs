@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use admin_types::diagnostics::{HttpTrace, TraceEntry, TracedRequest, TracedResponse, TracedStats};
 use http::header::{CONTENT_LENGTH, HOST, HeaderName, USER_AGENT};
 use http::{HeaderMap, Method, Request, Response, StatusCode, Uri, Version};
-use iam::{OutcomeInBody, RequestInfo, RequestInfoCell, claimed_key};
+use iam::{ObjectSink, OutcomeInBody, RequestInfo, RequestInfoCell, claimed_key};
 use s3_types::{Domains, ErrorCode, decode_path, iso8601};
 use serde_json::{Value, json};
 use server_host::clock_ms;
@@ -18,25 +18,25 @@ use crate::node_context::NodeContext;
 use crate::stream_request::TraceKind;
 
 /// Returns the conventional status for a client that disconnected before the response.
-fn client_closed_request() -> StatusCode {
+pub(super) fn client_closed_request() -> StatusCode {
     StatusCode::from_u16(499).unwrap_or(StatusCode::REQUEST_TIMEOUT)
 }
 
 /// One request and its response. It contains secrets, so it is exposed only through methods that
 /// redact them.
 pub struct RequestRecord {
-    method: Method,
-    uri: Uri,
+    pub(super) method: Method,
+    pub(super) uri: Uri,
     version: Version,
-    headers: HeaderMap,
-    caller: Caller,
+    pub(super) headers: HeaderMap,
+    pub(super) caller: Caller,
     received_at: Timestamp,
     started: Instant,
     first_byte: Duration,
     duration: Duration,
-    status: StatusCode,
-    response_headers: HeaderMap,
-    outcome: RequestInfo,
+    pub(super) status: StatusCode,
+    pub(super) response_headers: HeaderMap,
+    pub(super) outcome: RequestInfo,
     partial_outcome: RequestInfoCell,
     pub(super) bytes_sent: u64,
     /// Whether the response has started, but its operation has not finished.
@@ -53,8 +53,12 @@ impl RequestRecord {
         }
     }
 
-    pub(super) fn begin<B>(request: &mut Request<B>, caller: Caller) -> Self {
-        let partial_outcome = RequestInfoCell::default();
+    pub(super) fn begin<B>(
+        request: &mut Request<B>,
+        caller: Caller,
+        sink: Option<ObjectSink>,
+    ) -> Self {
+        let partial_outcome = RequestInfoCell::new(sink);
         request.extensions_mut().insert(partial_outcome.clone());
         Self {
             method: request.method().clone(),
@@ -95,9 +99,12 @@ impl RequestRecord {
     /// Completes the record when the response ends or the client disconnects.
     pub(super) fn finish(&mut self) {
         self.duration = self.started.elapsed();
-        let partial_outcome = self.partial_outcome.take();
+        let partial_outcome = self.partial_outcome.get();
         match self.outcome.ctx {
-            Some(_) => self.outcome.objects = partial_outcome.objects,
+            Some(_) => {
+                self.outcome.objects = partial_outcome.objects;
+                self.outcome.has_reported_keys = partial_outcome.has_reported_keys;
+            }
             None if partial_outcome.ctx.is_some() => self.outcome = partial_outcome,
             None => {}
         }
@@ -133,12 +140,12 @@ impl RequestRecord {
     }
 
     /// Returns the size of the request body according to `Content-Length`.
-    fn bytes_received(&self) -> u64 {
+    pub(super) fn bytes_received(&self) -> u64 {
         self.header(CONTENT_LENGTH).parse().unwrap_or(0)
     }
 
     /// Returns the S3 operation, such as `PutObject`, or a name derived from the path.
-    fn operation(&self) -> String {
+    pub(super) fn operation(&self) -> String {
         let path = self.uri.path();
         if let Some(operation) = self.outcome.operation {
             return operation.to_owned();
@@ -177,7 +184,7 @@ impl RequestRecord {
     /// Returns the caller's access key and parent user.
     ///
     /// If authentication failed, this is the claimed key, which helps to investigate intrusions.
-    fn access_key_and_parent(&self) -> (&str, &str) {
+    pub(super) fn access_key_and_parent(&self) -> (&str, &str) {
         let identity = self
             .outcome
             .ctx
@@ -221,7 +228,11 @@ impl RequestRecord {
                 timetofirstbyte: nanos(self.first_byte),
             },
         };
-        let access_key = self.access_key_and_parent().0.to_owned();
+        let user = self.outcome.ctx.as_ref().and_then(|ctx| ctx.user_name());
+        let login = self.outcome.ctx.as_ref().and_then(|ctx| ctx.login_name());
+        let access_key = Some(self.access_key_and_parent().0);
+        let custom = [("accessKey", access_key), ("user", user), ("login", login)].into_iter();
+        let custom = custom.filter_map(|(name, value)| Some((name.to_owned(), value?.to_owned())));
         TraceEntry {
             kind: self.kind() as u64,
             nodename: node.node.clone(),
@@ -232,7 +243,7 @@ impl RequestRecord {
             bytes: Some(self.bytes_received().saturating_add(self.bytes_sent)),
             msg: None,
             error: Some(self.outcome.error_code.unwrap_or_default().to_owned()),
-            custom: Some([("accessKey".to_owned(), access_key)].into()),
+            custom: Some(custom.collect()),
             http: Some(http),
         }
     }
@@ -304,7 +315,7 @@ impl RequestRecord {
     }
 
     /// Returns the bucket and key of an S3 request. Missing parts are empty.
-    fn target(&self, domains: &Domains) -> (String, String) {
+    pub(super) fn target(&self, domains: &Domains) -> (String, String) {
         let path = self.uri.path().trim_start_matches('/');
         if self.uri.path().starts_with("/minio/") {
             return Default::default();

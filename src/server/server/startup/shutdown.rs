@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use node_drives::topology::flush_bootstrap_files;
 use server_host::tasks::{Phase, TaskRegistry};
+use server_node::audit_history;
 use server_node::local_node::LocalNode;
 use server_node::startup::StartedNode;
 use tokio::time::timeout;
@@ -18,6 +19,8 @@ pub(super) async fn leave_cluster(started: &StartedNode, node: &LocalNode, tasks
     if node.topology.is_single_node() {
         return;
     }
+    // If all nodes are stopping, no write will have a quorum later. `close` reports a failure.
+    let _ = audit_history::flush(node).await;
     let cluster = &started.cluster_handle;
     let time_limit = started.config.limits.shutdown_timeout;
     cluster.hand_over_leases().await;
@@ -32,6 +35,10 @@ pub(super) async fn leave_cluster(started: &StartedNode, node: &LocalNode, tasks
 pub(super) async fn close(started: &StartedNode, node: &LocalNode, tasks: &TaskRegistry) {
     let (topology, sources) = (&node.topology, &node.sources);
     tasks.stop(Phase::Work).await;
+    if let Err(error) = audit_history::flush(node).await {
+        let records = node.audit_history.node_status().pending;
+        tracing::info!(records, %error, "failed to store the last records of the audit history");
+    }
     node.store.queue().flush().await;
     let used = node.keyring.watch_used_keys().borrow().clone();
     flush_bootstrap_files(topology, &node.cluster_state, used).await;

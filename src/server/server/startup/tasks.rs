@@ -27,8 +27,8 @@ use server_node::parity_guard::record_parity;
 use server_node::startup::{StartedNode, StartupContext};
 use server_node::stored_parity::track_stored_parity;
 use server_node::{
-    ca_rotation, capacity, drive_space, metrics_sampler, rate_limits, rebuild, reprotection,
-    root_credential, status_log,
+    audit_history, ca_rotation, capacity, drive_space, metrics_sampler, rate_limits, rebuild,
+    reprotection, root_credential, status_log,
 };
 use tokio::sync::watch;
 
@@ -161,6 +161,8 @@ pub(super) fn spawn_reporters(
     let history = capacity::run(node(), context.config.clone());
     until_drain.spawn("capacity history", history);
     until_drain.spawn("status log", status_log::run(node()));
+    let work = context.tasks.until(Phase::Work);
+    work.spawn("audit history", audit_history::run(node()));
     let until_exit = context.tasks.until(Phase::Exit);
     let root_changes = root_credential::watch(node(), started.previous_root.take());
     until_exit.spawn("root credential", root_changes);
@@ -175,6 +177,10 @@ pub(super) fn apply_setup_file(
     importer: &Arc<Importer>,
     connect: InMemoryConnector,
 ) -> impl Future<Output = ()> + use<> {
-    let setup = setup_file::run(config, node, Arc::new(move || connect(Caller::LOCAL)));
+    let caller = Caller {
+        via: "setup-file",
+        ..Caller::LOCAL
+    };
+    let setup = setup_file::run(config, node, Arc::new(move || connect(caller)));
     Arc::clone(importer).wait_until_open().then(|()| setup)
 }

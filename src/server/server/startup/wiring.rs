@@ -20,6 +20,7 @@ use server_host::profile::Profiler;
 use server_host::tasks::TaskGroup;
 use server_http::listen::{Caller, Scheme};
 use server_import::{IMPORT_CALLER, Importer};
+use server_node::audit_history::open_audit_history;
 use server_node::bucket_usage::UsageSnapshot;
 use server_node::heal_jobs::HealJobs;
 use server_node::initial_buckets::create_initial_buckets;
@@ -90,6 +91,7 @@ pub(super) fn build_node(
     let replicator = new_replicator(context, started, &iam, &keyring, runner);
     let counted = usage.clone();
     let quotas = Quotas::new(Box::new(move |bucket| counted.borrow().bytes(bucket)));
+    let internal = open_internal_bucket(started, &keyring);
     let node = Arc::new(LocalNode {
         quotas: Arc::new(quotas),
         ignored_acls: Arc::default(),
@@ -100,7 +102,8 @@ pub(super) fn build_node(
         certificates: context.certificates.cloned(),
         topology: Arc::clone(&started.topology),
         store: Arc::clone(&started.store),
-        internal: open_internal_bucket(started, &keyring),
+        audit_history: open_audit_history(started, &internal),
+        internal,
         cluster_state: Arc::clone(&started.cluster_state),
         node_ca: Arc::clone(&started.node_ca),
         maintenance: Arc::clone(maintenance.stats()),
@@ -173,6 +176,7 @@ pub(super) fn bulk_service(node: &LocalNode, connect: InMemoryConnector) -> Arc<
                     Scheme::Http
                 },
                 is_tls13: caller.is_tls13,
+                via: "job",
             })
         }),
     })

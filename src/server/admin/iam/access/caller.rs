@@ -10,9 +10,6 @@ use crate::context::AdminContext;
 use crate::iam::federated_keys;
 use crate::response::format_time;
 
-/// The claims that can serve as a display name, in order of preference.
-const NAME_CLAIMS: [&str; 3] = ["jwt:preferred_username", "jwt:email", "jwt:name"];
-
 pub(super) async fn describe(ctx: &AdminContext) -> Result<CallerInfo, S3Error> {
     let simulator = simulate_caller(ctx);
     let identities = &ctx.state.identities;
@@ -20,10 +17,9 @@ pub(super) async fn describe(ctx: &AdminContext) -> Result<CallerInfo, S3Error> 
     let session = ctx.requester.identity().session();
     let user = identities.users.get(name);
     let login = user.and_then(|user| user.login.as_ref());
-    let claimed = NAME_CLAIMS
-        .iter()
-        .find_map(|claim| session?.claims.get(*claim)?.first());
-    let display_name = login.or(claimed).filter(|name| !name.is_empty());
+    let claimed = session.and_then(|session| iam::display_name(&session.claims));
+    let display_name = login.map(String::as_str).or(claimed);
+    let display_name = display_name.filter(|name| !name.is_empty());
     let provider = match &simulator.owner {
         Some(Owner::Root) => "root",
         Some(Owner::Federated(name, _)) => name.split(['-', '=']).next().unwrap_or_default(),
@@ -49,7 +45,7 @@ pub(super) async fn describe(ctx: &AdminContext) -> Result<CallerInfo, S3Error> 
     let guardrails = ctx.requester.guardrails();
     let mut info = CallerInfo {
         user: name.to_owned(),
-        display_name: display_name.map_or(name, String::as_str).to_owned(),
+        display_name: display_name.unwrap_or(name).to_owned(),
         provider: provider.to_owned(),
         credential: credential.to_owned(),
         access_key: ctx.access_key().to_owned(),
