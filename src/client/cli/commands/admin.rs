@@ -2,6 +2,7 @@
 
 mod access;
 mod apply;
+mod audit;
 pub(super) mod config;
 mod damage;
 mod drive_groups;
@@ -132,6 +133,9 @@ pub(crate) enum AdminCommand {
     /// Show the site replication of a MinIO server. For Sarsen, see `standby`.
     #[command(subcommand)]
     Replicate(SiteReplicationCommand),
+    /// Search and verify the history of changes and denials.
+    #[command(subcommand)]
+    Audit(audit::AuditCommand),
     /// Stream a live trace of requests.
     Trace(trace::TraceArgs),
     /// Monitor background scans.
@@ -186,6 +190,7 @@ impl AdminCommand {
             Self::Rebalance(rebalance) => rebalance.run(session).boxed_local().await,
             Self::Cluster(cluster) => cluster.run(session).boxed_local().await,
             Self::Replicate(command) => command.run(session).boxed_local().await,
+            Self::Audit(command) => command.run(session).boxed_local().await,
             Self::Trace(trace) => trace.run(session).boxed_local().await,
             Self::Logs(logs) => logs.run(session).boxed_local().await,
             Self::Prometheus(subcommand) => subcommand.run(session).boxed_local().await,

@@ -60,7 +60,7 @@ pub(crate) struct UndoArgs {
     detach: bool,
 }
 
-fn parse_time(text: &str) -> Result<Timestamp, &'static str> {
+pub(crate) fn parse_time(text: &str) -> Result<Timestamp, &'static str> {
     parse_rewind(text, now())
 }
 
