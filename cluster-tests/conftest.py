@@ -4,6 +4,7 @@ import contextlib
 import functools
 import os
 import random
+import re
 import select
 import signal
 import time
@@ -21,6 +22,13 @@ CPU_AT_START = pytest.StashKey[float]()
 LONG_TIMEOUT_SECONDS = 900
 CLEANUP_TIMEOUT_SECONDS = 30
 STOP_SIGNALS = (signal.SIGINT, signal.SIGTERM)
+# The tests whose servers keep the audit history and the usage history. Those of `docs` do not use the harness.
+WITH_HISTORY = re.compile(
+    r"tests/(update|released)/|/test_(audit_|usage_(?!counters)|examples|linearizability|power_loss"
+    r"|single_node_growth|state_recovery|secret_rotation|standby|drive_import)|::test_idle_cluster_sends_no"
+)
+# Here, the tests that use a shared server keep them. test_concurrency.py compares its shard files.
+WITH_SHARED_HISTORY = re.compile(r"tests/(s3|iam|console)/(?!test_concurrency)")
 
 worker_pids = []
 
@@ -114,6 +122,8 @@ def cpu_seconds():
 @pytest.hookimpl(wrapper=True)
 def pytest_runtest_setup(item):
     item.stash[CPU_AT_START] = cpu_seconds()
+    name, is_shared = f"{item.path}::{item.name}", {"server", "lab"} & set(item.fixturenames)
+    Server.keeps_history = bool(WITH_HISTORY.search(name) or (is_shared and WITH_SHARED_HISTORY.search(name)))
     if item.get_closest_marker("root") and os.geteuid() == 0:
         enter_mount_namespace()
     return (yield)

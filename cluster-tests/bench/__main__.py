@@ -15,6 +15,7 @@ import tempfile
 
 from bench import (
     aging,
+    audit,
     compare,
     console,
     disks,
@@ -32,7 +33,7 @@ from bench import (
     tenants,
 )
 from bench.report import BenchError, Report, progress, publish
-from harness import BINARY, ROOT, TARGET
+from harness import BINARY, ROOT, TARGET, Server
 
 SUITES = {
     suite.__name__.removeprefix("bench."): suite
@@ -44,6 +45,7 @@ SUITES = {
         lifecycle,
         prefixes,
         events,
+        audit,
         aging,
         scale,
         identity,
@@ -100,6 +102,7 @@ def prepare_binaries(options):
 
 def run_suite(options):
     prepare_binaries(options)
+    Server.keeps_history = True
     report = Report(options)
     options.dir.mkdir(parents=True, exist_ok=True)
     options.dir = pathlib.Path(tempfile.mkdtemp(prefix="bench-", dir=options.dir))

@@ -21,6 +21,7 @@ from harness.ports import free_port
 from harness.settings import (
     BINARY,
     CLOCK_ENV,
+    HISTORY_OFF,
     LOG_ENV,
     PASSWORD,
     REGION,
@@ -37,6 +38,8 @@ class Server:
     """A server process with drives in a temporary directory. `groups` gives the drive count of each pattern."""
 
     host = "127.0.0.1"
+    # Whether the audit history and the usage history are on, as by default. conftest.py sets this for each test.
+    keeps_history = False
 
     def __init__(self, drives=4, flags=(), variables=None, groups=(), files=None):
         drives = 0 if groups else drives
@@ -125,6 +128,7 @@ class Server:
             "HOME": str(self.home),
             "SARSEN_DEV": "on",
             **LOG_ENV,
+            **({} if self.keeps_history else HISTORY_OFF),
             "SARSEN_ROOT_USER": USER,
             "SARSEN_ROOT_PASSWORD": PASSWORD,
             **self.variables,

@@ -18,6 +18,8 @@ SECRET, SECRET_NAME = "a-secret-of-a-user", re.compile("(SECRET|SECRET_KEY|SECRE
 LOG_ENV = {"SARSEN_LOG": os.environ["LOG_LEVEL"]} if "LOG_LEVEL" in os.environ else {}
 # The settings of libfaketime. All processes of a test need the same clock (`scripts/soak future`).
 CLOCK_ENV = {name: value for name, value in os.environ.items() if name.startswith(("FAKETIME", "LD_PRELOAD"))}
+# Stops the background writes to the internal bucket. The released binary and MinIO reject these variables.
+HISTORY_OFF = {"SARSEN_AUDIT_HISTORY": "off", "SARSEN_USAGE_HISTORY": "off"}
 KIB, MIB = 1 << 10, 1 << 20
 START_SECONDS = 30
 NO_RETRIES = {"retries": {"max_attempts": 0}}

@@ -20,6 +20,7 @@ from harness.cluster.network import Network
 from harness.headers import response_headers
 from harness.healing import PUBLIC_METRICS, wait_healed, wipe_drive
 from harness.mounts import mount, run, shut_down
+from harness.settings import HISTORY_OFF
 
 # A fixed port is safe for nodes that have their own network namespace.
 NAMESPACE_PORT = 9100
@@ -126,6 +127,8 @@ class Node(Endpoint):
             "SARSEN_DEV": "on",
             **CLOCK_ENV,
             **LOG_ENV,
+            # Another binary may be the released one.
+            **({} if self.keeps_history or self.binary != BINARY else HISTORY_OFF),
             **self.root,
             **self.variables,
         }

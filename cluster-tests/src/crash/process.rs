@@ -163,6 +163,9 @@ impl ServerProcess {
                 ("SARSEN_ROOT_USER", USER),
                 ("SARSEN_ROOT_PASSWORD", PASSWORD),
                 ("SARSEN_PROMETHEUS_AUTH_TYPE", "public"),
+                // Their background writes would add syncs, and reach failpoints.
+                ("SARSEN_AUDIT_HISTORY", "off"),
+                ("SARSEN_USAGE_HISTORY", "off"),
             ])
             .envs(
                 self.failpoint_file
