@@ -73,7 +73,7 @@ export function ObjectHistory({ object }: { object: ObjectRef }) {
                       {describeCaller(record)} {record.address && `from ${record.address}`}
                     </div>
                     <div class="muted">
-                      <Time value={record.time} />
+                      <Time value={record.time} exact />
                     </div>
                   </div>
                   <ExplainButton record={record} />

@@ -196,7 +196,7 @@ function Records({ page }: { page: AuditPage }) {
         </Empty>
       }
       columns={[
-        { header: "Time", cell: (record) => <Time value={record.time} /> },
+        { header: "Time", cell: (record) => <Time value={record.time} exact /> },
         {
           header: "User",
           cell: (record) => <div class="audit-text">{describeCaller(record)}</div>,
