@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use layout::Layout;
 use serde::{Deserialize, Serialize};
-use types::Geometry;
+use types::{DriveNumber, Geometry};
 
 /// The file system of a drive that accepts writes, or would if it had space.
 #[derive(Debug, Clone, Copy)]
@@ -37,7 +37,7 @@ pub struct UsableSpace {
 pub fn usable_space(
     layout: &Layout,
     geometry: Geometry,
-    drives: &BTreeMap<u16, FileSystem>,
+    drives: &BTreeMap<DriveNumber, FileSystem>,
 ) -> UsableSpace {
     let (mut current, mut planned) = (BTreeMap::new(), BTreeMap::new());
     for row in &layout.rows {
@@ -60,9 +60,9 @@ pub fn usable_space(
 
 /// Returns the bytes of objects that fit into `space`, given the number of positions of each drive.
 fn fitting_bytes(
-    positions: &BTreeMap<u16, u64>,
+    positions: &BTreeMap<DriveNumber, u64>,
     geometry: Geometry,
-    drives: &BTreeMap<u16, FileSystem>,
+    drives: &BTreeMap<DriveNumber, FileSystem>,
     space: fn(&FileSystem) -> u64,
 ) -> u64 {
     let mut file_systems = BTreeMap::<usize, (u64, u64)>::new();
@@ -85,12 +85,15 @@ fn fitting_bytes(
 #[cfg(test)]
 mod tests {
     use layout::{Move, Previous};
+    use types::NodeId;
 
     use super::*;
 
     /// Takes the ID, size and free space of each drive's file system. A size of 0 means offline.
     fn space(layout: &Layout, drives: &[(usize, u64, u64)]) -> (u64, u64) {
-        let online = (0..).zip(drives).filter(|(_, (_, total, _))| *total > 0);
+        let online = DriveNumber::all()
+            .zip(drives)
+            .filter(|(_, (_, total, _))| *total > 0);
         let drives = online.map(|(at, &(id, total, free))| (at, FileSystem { id, total, free }));
         let geometry = layout.classes(Default::default()).standard;
         let UsableSpace { total, free } = usable_space(layout, geometry, &drives.collect());
@@ -99,7 +102,7 @@ mod tests {
 
     /// Returns a mirror of two drives, and a spare drive.
     fn mirror() -> Layout {
-        let mut layout = Layout::new(2, 1, 0..2);
+        let mut layout = Layout::new(2, 1, (0..2).map(NodeId::new));
         layout.drives.push(layout.drives[1].clone());
         layout
     }
@@ -110,7 +113,7 @@ mod tests {
         let mut layout = mirror();
         assert_eq!(space(&layout, &drives), (100, 40));
         for row in &mut layout.rows[..512] {
-            row.drives[1] = 2;
+            row.drives[1] = DriveNumber::new(2);
         }
         assert_eq!(space(&layout, &drives), (200, 80));
     }
@@ -118,7 +121,10 @@ mod tests {
     #[test]
     fn fullest_set_limits_all_sets() {
         let drives = [(0, 100, 90), (1, 100, 90), (2, 100, 90), (3, 100, 10)];
-        assert_eq!(space(&Layout::new(2, 1, 0..4), &drives), (200, 20));
+        assert_eq!(
+            space(&Layout::new(2, 1, (0..4).map(NodeId::new)), &drives),
+            (200, 20)
+        );
     }
 
     #[test]
@@ -137,11 +143,11 @@ mod tests {
     fn plan_removes_space_at_once_and_adds_it_later() {
         let mut layout = mirror();
         for row in &mut layout.rows {
-            let position = u8::from(row.drives[1] == 1);
+            let position = u8::from(row.drives[1] == DriveNumber::new(1));
             row.moves.push(Move {
                 position,
-                source: 1,
-                target: 2,
+                source: DriveNumber::new(1),
+                target: DriveNumber::new(2),
             });
         }
         let with_target = |size| space(&layout, &[(0, 400, 370), (1, 100, 70), (2, size, size)]);
@@ -153,12 +159,12 @@ mod tests {
     #[test]
     fn rows_of_the_previous_width_add_no_space() {
         let layout = Layout {
-            rows: Layout::new(4, 2, 0..4).rows,
+            rows: Layout::new(4, 2, (0..4).map(NodeId::new)).rows,
             previous: Some(Previous {
-                rows: Layout::new(2, 1, 0..8).rows,
+                rows: Layout::new(2, 1, (0..8).map(NodeId::new)).rows,
                 ..Previous::default()
             }),
-            ..Layout::new(4, 2, 0..8)
+            ..Layout::new(4, 2, (0..8).map(NodeId::new))
         };
         let drives = Vec::from_iter((0..8).map(|id| (id, 100, 100)));
         assert_eq!(space(&layout, &drives), (200, 200));

@@ -112,7 +112,7 @@ pub fn open_audit_history(started: &StartedNode, bucket: &Arc<InternalBucket>) -
     History::new(
         Arc::clone(started.sources.sinks.audit.history()),
         Arc::new(storage),
-        started.topology.node_id.as_u64().to_string(),
+        started.topology.node_id.to_string(),
         started.sources.node_info.node.clone(),
     )
 }

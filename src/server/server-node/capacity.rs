@@ -18,6 +18,7 @@ use metrics_page::{Page, Scope};
 use server_config::Config;
 use support::tick;
 use tokio::time::{Instant, timeout};
+use types::DriveNumber;
 
 use crate::local_node::LocalNode;
 use crate::reloadable::effective_config;
@@ -97,7 +98,7 @@ impl StoredHistory {
 }
 
 /// Returns the file system of each drive in `reports`, by drive number.
-fn file_systems(reports: &[NodeDriveStatus]) -> BTreeMap<u16, FileSystem> {
+fn file_systems(reports: &[NodeDriveStatus]) -> BTreeMap<DriveNumber, FileSystem> {
     let mut ids = BTreeMap::new();
     let mut drives = BTreeMap::new();
     for (index, report) in reports.iter().enumerate() {
@@ -131,7 +132,7 @@ impl LocalNode {
         reports
     }
 
-    fn space_of(&self, drives: &BTreeMap<u16, FileSystem>) -> UsableSpace {
+    fn space_of(&self, drives: &BTreeMap<DriveNumber, FileSystem>) -> UsableSpace {
         let layout = &self.cluster_state.view().layout;
         health::usable_space(layout, layout.classes(self.store.parity()).standard, drives)
     }
@@ -152,7 +153,8 @@ impl LocalNode {
         // Of equally full drives, this selects the first.
         let fullest = in_use.rev().max_by_key(|report| percent(report))?;
         let id = drives.get(&fullest.number)?.id;
-        let is_omitted = |drive: u16| view.rows.holds_data(drive) && !drives.contains_key(&drive);
+        let is_omitted =
+            |drive: DriveNumber| view.rows.holds_data(drive) && !drives.contains_key(&drive);
         let forecast = health::forecast(&self.capacity_history.lock(), space);
         Some(Capacity {
             usable_bytes: space.total,
@@ -244,7 +246,7 @@ mod tests {
     #[test]
     fn drives_on_one_device_share_an_id_and_none_offers_its_reserve() {
         let report = |number, host: &str, state: &str| NodeDriveStatus {
-            number,
+            number: DriveNumber::new(number),
             state: state.to_owned(),
             total: 1000,
             free: 500,

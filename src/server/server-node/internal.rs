@@ -40,14 +40,16 @@ fn leaves_reserve(bytes: u64, drives: &[NodeDriveStatus], layout: &Layout) -> bo
 
 #[cfg(test)]
 mod tests {
+    use types::{DriveNumber, NodeId};
+
     use super::*;
 
     #[test]
     fn write_must_leave_a_twentieth_of_each_drive_in_use() {
-        let layout = Layout::new(4, 2, [1; 4]);
+        let layout = Layout::new(4, 2, [NodeId::new(1); 4]);
         let fits = |number, state: &str, free, total| {
             let drive = NodeDriveStatus {
-                number,
+                number: DriveNumber::new(number),
                 state: state.to_owned(),
                 free,
                 total,

@@ -106,7 +106,7 @@ impl ClusterAdmin {
     ) -> ByNode<R::Output> {
         let own = self.node.topology.node_id;
         let (mut addresses, mut live) = (self.addresses(), self.live_node_ids());
-        addresses.retain(|node, _| !self.node.cluster_state.is_absent(node.as_u64()));
+        addresses.retain(|node, _| !self.node.cluster_state.is_absent(*node));
         addresses.insert(own, self.address(own));
         live.retain(|node| addresses.contains_key(node));
         let mut results = self.ask_each::<R>(live, input, timeout).await;

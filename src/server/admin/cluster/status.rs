@@ -142,7 +142,7 @@ impl ClusterAdmin {
         let node = |(node, drives): (NodeId, _)| Node {
             address: self.address(node),
             status: reports.remove(&node),
-            is_unused: state.is_node_unused(node.as_u64()),
+            is_unused: state.is_node_unused(node),
             drives,
         };
         drives.into_iter().map(node).collect()

@@ -148,7 +148,7 @@ fn start_speed_test(kind: SpeedTestRequest, admin: &Arc<ClusterAdmin>) -> mpsc::
         return receiver;
     };
     let mut nodes = admin.addresses();
-    nodes.retain(|node, _| !admin.node.cluster_state.is_absent(node.as_u64()));
+    nodes.retain(|node, _| !admin.node.cluster_state.is_absent(*node));
     let test = SpeedTestRunner {
         admin: Arc::clone(admin),
         nodes,

@@ -173,7 +173,7 @@ impl ClusterAdmin {
             let online = live.contains_key(&node);
             MapNode {
                 online,
-                unused: state.is_node_unused(node.as_u64()),
+                unused: state.is_node_unused(node),
                 voter: voters.contains(&node),
                 leader: online && leader == Some(node),
                 assumed_failed: failures.nodes.contains(&address),

@@ -145,7 +145,7 @@ impl Cluster {
         let config = ClusterStateConfig::single_node(all.clone(), secret, 1);
         let state = ClusterState::open(config).await.unwrap();
         state.wait_ready(Duration::from_secs(10)).await.unwrap();
-        let layout = layout::Layout::new(4, 2, [1; 4]);
+        let layout = layout::Layout::new(4, 2, [NodeId::new(1); 4]);
         let position = |drive: &MemoryDrive| PositionedDrive {
             number: drive.identity().number,
             drive: drive.identity().drive.to_string(),
@@ -157,7 +157,7 @@ impl Cluster {
         };
         state.propose(bootstrap).await.unwrap();
         let grant = Command::GrantAllSlots {
-            node: 1,
+            node: NodeId::new(1),
             incarnation: 1,
         };
         state.propose(grant).await.unwrap();
