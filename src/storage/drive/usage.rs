@@ -44,6 +44,8 @@ pub struct UsageCounters {
     pub overhead_bytes: u64,
     /// All versions, delete markers and open uploads.
     pub charged_objects: u64,
+    /// The part of `bytes` that is in noncurrent versions.
+    pub noncurrent_bytes: u64,
 }
 
 /// The usage of a range of buckets in a set of slots, according to the records on one drive.
@@ -73,6 +75,7 @@ impl UsageCounters {
             .chain(versions)
             .chain(&mut self.parities)
             .chain([&mut self.overhead_bytes, &mut self.charged_objects])
+            .chain([&mut self.noncurrent_bytes])
     }
 
     /// Replaces each counter with `op(counter, other counter)`. With wrapping operations, a value
@@ -243,7 +246,9 @@ impl KeyUsage {
             KeySpace::Objects => {
                 counters = self.counters;
                 counters.distribution.add_key(self.version_count);
+                counters.noncurrent_bytes = counters.bytes;
                 if current.kind == RecordKind::Object {
+                    counters.noncurrent_bytes = counters.bytes.wrapping_sub(current.size);
                     counters.objects = 1;
                     counters.distribution.add_object(current.size);
                 }

@@ -111,6 +111,7 @@ fn to_totals(counters: UsageCounters) -> BucketTotals {
         uploads: counters.uploads,
         overhead_bytes: counters.overhead_bytes,
         charged_objects: counters.charged_objects,
+        noncurrent_bytes: counters.noncurrent_bytes,
         parity_counts: counters.parities.into(),
     }
 }
@@ -129,6 +130,7 @@ pub(super) fn to_counters(totals: &BucketTotals) -> UsageCounters {
         uploads: totals.uploads,
         overhead_bytes: totals.overhead_bytes,
         charged_objects: totals.charged_objects,
+        noncurrent_bytes: totals.noncurrent_bytes,
         parities: totals.parity_counts[..].try_into().unwrap_or_default(),
     }
 }

@@ -41,7 +41,9 @@ const ALL_BUCKETS: u64 = 0;
 const STAMP_ID: UsageId = (ALL_BUCKETS, None);
 /// The last byte of the stamp. Increase it when the counters change their meaning, so that a drive
 /// is counted again after an update or a rollback.
-const COUNTERS_VERSION: u8 = 3;
+const COUNTERS_VERSION: u8 = 4;
+/// Counters of this version lack only the noncurrent bytes, so they are reported until the count.
+const PREVIOUS_COUNTERS_VERSION: u8 = 3;
 /// A correction of more entries waits while the drive is short of space. Each adds about 30 bytes
 /// to the flush, which has to fit in the space reserve.
 const MAX_CORRECTED_ENTRIES_IF_FULL: usize = 4 << 10;
@@ -81,6 +83,8 @@ struct TrackerState {
     flushed_until: Option<Instant>,
     flushes: u64,
     retry_at: Option<Instant>,
+    /// Whether the drive was opened with previous counters, which are expected to need correction.
+    was_outdated: bool,
     /// Makes flushes write neither counters nor a stamp.
     #[cfg(test)]
     is_disabled: bool,
@@ -171,6 +175,7 @@ impl UsageTracker {
 /// Checks at startup whether the counters belong to the manifest's `replay` position.
 pub(super) fn load(shared: &EngineState, replay: LogPosition) {
     let tree = shared.tree();
+    let mut was_outdated = false;
     let accuracy = if tree.runs.is_empty() {
         Accuracy::Exact
     } else if shared.health.rebuild_state() == RebuildState::Rebuilding {
@@ -179,14 +184,19 @@ pub(super) fn load(shared: &EngineState, replay: LogPosition) {
     } else {
         let key = keys::usage_key(STAMP_ID);
         let stamp = tree.get(&shared.run_keys, &key, ReadMode::Point);
-        let matches = |accuracy: &Accuracy| stamp == Ok(Some(encode_stamp(replay, *accuracy)));
-        let mut valid = [Accuracy::Exact, Accuracy::Approximate].into_iter();
-        valid.find(matches).unwrap_or_default()
+        let stamped = |version| {
+            let mut valid = [Accuracy::Exact, Accuracy::Approximate].into_iter();
+            valid.find(|accuracy| stamp == Ok(Some(encode_stamp(replay, *accuracy, version))))
+        };
+        was_outdated = stamped(PREVIOUS_COUNTERS_VERSION).is_some();
+        let outdated = was_outdated.then_some(Accuracy::Approximate);
+        stamped(COUNTERS_VERSION).or(outdated).unwrap_or_default()
     };
     // Replayed writes are not in the runs, and their age is unknown.
     let is_flushed = tree.active.read().len() == 0;
     let mut state = shared.usage.state.lock();
     state.accuracy = accuracy;
+    state.was_outdated = was_outdated;
     state.flushed_until = is_flushed.then(Instant::now);
 }
 
@@ -248,7 +258,8 @@ pub(super) fn prepare_flush(
         missed_changes,
         correction,
     };
-    let stamp = encode_stamp(end, shared.usage.state.lock().accuracy_after(&flush));
+    let accuracy = shared.usage.state.lock().accuracy_after(&flush);
+    let stamp = encode_stamp(end, accuracy, COUNTERS_VERSION);
     // A drive without runs needs no stamp.
     if table.read().len() > 0 || !tree.runs.is_empty() {
         let key = keys::usage_key(STAMP_ID);
@@ -350,6 +361,9 @@ fn submit_correction(shared: &EngineState, correction: Correction) -> bool {
     match state.accuracy {
         Accuracy::Unknown if !correction.is_last => {}
         Accuracy::Unknown => tracing::info!(%path, "counted the bucket usage of a drive"),
+        _ if entries > 0 && state.was_outdated => {
+            tracing::info!(%path, "counted the noncurrent versions of a drive")
+        }
         _ if entries > 0 => tracing::warn!(%path, entries, "corrected the bucket usage of a drive"),
         _ => {
             state.accuracy = Accuracy::Exact;
@@ -378,12 +392,12 @@ fn runs_of(tree: &Tree) -> Tree {
     flushed
 }
 
-fn encode_stamp(replay: LogPosition, accuracy: Accuracy) -> Vec<u8> {
+fn encode_stamp(replay: LogPosition, accuracy: Accuracy, version: u8) -> Vec<u8> {
     let position = [replay.next_batch, replay.prev_crc].map(u64::to_le_bytes);
     [
         &[keys::STAMP_TAG, accuracy as u8],
         position.as_flattened(),
-        &[COUNTERS_VERSION],
+        &[version],
     ]
     .concat()
 }

@@ -241,6 +241,8 @@ fn count_key(counters: &mut UsageCounters, space: KeySpace, live: &[RecordHeader
             counters.delete_markers += (live.len() - objects().count()) as u64;
             let versions = live.iter().filter(has_id).count() as u64;
             counters.distribution.add_key(versions);
+            let noncurrent = live[1..].iter().filter(|it| it.kind == RecordKind::Object);
+            counters.noncurrent_bytes += noncurrent.map(|header| header.size).sum::<u64>();
             if live[0].kind == RecordKind::Object {
                 counters.objects += 1;
                 counters.distribution.add_object(live[0].size);
