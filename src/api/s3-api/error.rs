@@ -61,9 +61,9 @@ pub(crate) fn map_propose_error(error: &cluster_state::ProposeError) -> S3Error 
         ProposeError::Rejected(cause @ CommandError::RevisionChanged) => {
             S3Error::new(ErrorCode::PreconditionFailed, cause.to_string())
         }
-        ProposeError::Rejected(cause @ CommandError::BucketReserved) => {
-            S3Error::new(ErrorCode::AccessDenied, cause.to_string())
-        }
+        ProposeError::Rejected(
+            cause @ (CommandError::BucketReserved | CommandError::TagReserved(_)),
+        ) => S3Error::new(ErrorCode::AccessDenied, cause.to_string()),
         ProposeError::Rejected(full @ CommandError::Limit(_)) => {
             S3Error::new(ErrorCode::TooManyBuckets, full.to_string())
         }

@@ -197,6 +197,9 @@ pub struct Bucket {
     /// The last principal, other than an administrator, that created or enlarged it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub charged_to: Option<String>,
+    /// The [ID](crate::Identities::user_id) that the principal had at that time.
+    #[serde(default, skip_serializing_if = "crate::user_ids::is_unassigned")]
+    pub(crate) charged_to_id: u64,
 }
 
 impl Bucket {
@@ -215,6 +218,11 @@ impl Bucket {
     /// Returns the epoch of the entry that created the bucket.
     pub fn created_epoch(&self) -> Epoch {
         self.created_epoch
+    }
+
+    /// Returns the name and ID of the principal that the bucket is charged to.
+    pub fn owner(&self) -> Option<(&str, u64)> {
+        Some((self.charged_to.as_deref()?, self.charged_to_id))
     }
 
     /// Returns whether the bucket has a size limit or an object limit.
@@ -352,8 +360,10 @@ impl State {
 
     /// Counts a bucket against the limits of `principal` from now on.
     pub(crate) fn charge_bucket(&mut self, name: &str, principal: &str) {
+        let id = self.identities.user_id(principal).unwrap_or(0);
         if let Some(mut bucket) = self.buckets.get_mut(name) {
             bucket.charged_to = Some(principal.to_owned());
+            bucket.charged_to_id = id;
         }
     }
 
@@ -394,6 +404,7 @@ impl State {
             deleting: false,
             closed_epoch: Epoch::ZERO,
             charged_to: None,
+            charged_to_id: 0,
         };
         self.buckets.insert(name.to_owned(), bucket.into());
         Ok(())

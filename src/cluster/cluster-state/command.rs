@@ -7,7 +7,7 @@ use drive::FormatLevel;
 use layout::{Layout, LayoutChange};
 use rollout::RolloutState;
 use serde::{Deserialize, Serialize};
-use stored_types::tenants::{RateLimit, Scope};
+use stored_types::tenants::{RateLimit, Scope, TagQuota};
 use types::{BucketId, Epoch, NodeId, Slot};
 
 use crate::buckets::{BucketSetting, Encryption, Versioning};
@@ -257,6 +257,13 @@ pub enum Command {
         /// `None` removes the entry.
         limit: Option<RateLimit>,
     },
+    /// Sets or removes the quota that the buckets with a tag share.
+    SetTagQuota {
+        /// The tag, as `KEY=VALUE`.
+        tag: String,
+        /// A quota without limits removes the entry.
+        quota: TagQuota,
+    },
     /// Raises the format level; see
     /// [`ClusterState::raise_format_level`](crate::ClusterState::raise_format_level).
     #[non_exhaustive]
@@ -334,6 +341,7 @@ impl Command {
             | Self::RecordSetup { .. }
             | Self::SetImport(_)
             | Self::SetRateLimit { .. }
+            | Self::SetTagQuota { .. }
             | Self::RaiseFormatLevel { .. }
             | Self::AddSessionKey { .. } => self,
         }
@@ -374,6 +382,7 @@ impl Command {
             Self::SetBucketPolicy { policy, .. } => policy.is_none(),
             Self::SetBucketEncryption { encryption, .. } => encryption.is_none(),
             Self::SetBucketQuota { quota, .. } => quota.is_none(),
+            Self::SetTagQuota { quota, .. } => quota.is_unlimited(),
             Self::SetBucketSetting { setting, .. } => setting.is_removal(),
             Self::Identity { change, .. } => matches!(
                 change,

@@ -24,6 +24,11 @@ pub enum CommandError {
         "A website alias names this bucket, so only an administrator can create it. Choose another name."
     )]
     BucketReserved,
+    /// Only an administrator may change the bucket tag with this key.
+    #[error(
+        "The bucket tag {0:?} selects a quota, so only an administrator can add, change or remove it. Keep it as it is."
+    )]
+    TagReserved(String),
     /// The bucket is being deleted.
     #[error("the bucket is being deleted")]
     BucketDeleting,

@@ -79,6 +79,7 @@ impl Command {
             }
             Self::Sites(SiteChange::LinkToPrimary { .. } | SiteChange::FailOver { .. })
             | Self::SetImport(_)
+            | Self::SetTagQuota { .. }
             | Self::RotateSecret(_) => FormatLevel::V10,
             Self::SetRegistry(_)
             | Self::ChangeDrives { .. }

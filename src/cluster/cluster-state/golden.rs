@@ -271,6 +271,16 @@ fn rate_limits_and_retained_quotas_keep_their_fields() {
 }
 
 #[test]
+fn tag_quotas_and_user_ids_keep_their_fields() {
+    let state = apply_commands(6000, include_str!("golden/level-10/tag-quotas.jsonl"));
+    let expected = r#"{"tag_quotas":{"team=web":{"size":5,"objects":6},"team=gone":null},
+        "retained_quotas":[{"bucket":"gone","tags":[["team","web"]]}],
+        "identities":{"users":{"tenant":{"created_epoch":6008}}},
+        "buckets":{"owned":{"charged_to":"tenant","charged_to_id":6008}}}"#;
+    assert_preserves(&state, expected);
+}
+
+#[test]
 fn job_commands_apply_without_losing_a_field() {
     let state = apply_commands(1000, include_str!("golden/level-9/jobs.jsonl"));
     let expected = r#"{"checkpoints":{"lifecycle/0":"[]"},

@@ -123,6 +123,7 @@ impl State {
             self.change_identities(epoch, &IdentityChange::RemoveUser { name }, now_ms)?;
         }
         let revocation = self.revocation_for(change);
+        let new_user = self.identities.new_user(change);
         let departed = match change {
             IdentityChange::RemoveUser { name } => Some(self.departed_user(name)),
             IdentityChange::RemoveGroup { name } => Some(Departed::Group(name)),
@@ -144,6 +145,13 @@ impl State {
         }
         if self.format_level < FormatLevel::V10 {
             return Ok(());
+        }
+        if let Some(name) = new_user {
+            self.identities.make_mut().assign_user_id(name, epoch);
+        }
+        if let Some(Departed::Provider(provider)) = departed {
+            let epochs = &mut self.identities.make_mut().issuer_epochs;
+            epochs.insert(provider.to_owned(), epoch.as_u64());
         }
         if let Some(departed) = &departed {
             self.end_policy_grants(departed);

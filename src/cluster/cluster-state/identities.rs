@@ -46,6 +46,9 @@ pub struct Identities {
     /// By OIDC provider, the issuer whose subjects its users' names refer to.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub issuers: BTreeMap<String, String>,
+    /// By OIDC provider, the epoch at which its issuer was last replaced together with its users.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) issuer_epochs: BTreeMap<String, u64>,
 }
 
 /// A local or LDAP user.
@@ -63,6 +66,9 @@ pub struct User {
     pub changed_ms: u64,
     /// The epoch at which the user was created or their sessions were last revoked.
     pub sessions_since: Epoch,
+    /// The user's ID: the packed epoch of their creation, or 0 if that was below format level 10.
+    #[serde(default, skip_serializing_if = "crate::user_ids::is_unassigned")]
+    pub created_epoch: u64,
     /// The login name of an LDAP user, who has no secret key. `None` for a local user.
     pub login: Option<String>,
     /// All groups of an LDAP user, for policy conditions.
@@ -549,6 +555,7 @@ impl Identities {
             groups: BTreeSet::new(),
             changed_ms: now_ms,
             sessions_since: epoch,
+            created_epoch: 0,
             login: None,
             ldap_groups: None,
             lookup_failure: None,

@@ -95,7 +95,9 @@ mod sites;
 mod size;
 mod snapshot;
 mod state;
+mod tag_quotas;
 mod transport;
+mod user_ids;
 mod view;
 mod voters;
 
@@ -148,4 +150,5 @@ pub use setup::{SetupAction, SetupProgress, SetupRecord};
 pub use shared::{ChangeToken, Shared};
 pub use sites::{PreparedBucket, PrimarySite, PromotionRecord, SiteChange, Sites, StandbySite};
 pub use state::{DriveAssignment, Lease, PositionedDrive, State};
+pub use tag_quotas::TagQuotas;
 pub use transport::{PeerRaftStatus, RaftTransport, RaftTransportError, TransportFuture};

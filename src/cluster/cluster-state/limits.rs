@@ -225,6 +225,7 @@ impl State {
         principal: &Principal,
         limits: &Limits,
     ) -> Result<(), CommandError> {
+        self.check_reserved_tags(command, principal)?;
         if let Command::IdentityBatch { changes, now_ms } = command.innermost() {
             return self.apply_together(changes, *now_ms, &|state, part| {
                 state.apply_within_limits(index, part, principal, limits)

@@ -15,12 +15,20 @@ pub struct RetainedQuota {
     bucket: String,
     bytes: Option<u64>,
     objects: Option<u64>,
+    /// The tags with reserved keys, which select tag quotas.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    tags: Vec<(String, String)>,
 }
 
 impl State {
     /// Keeps the quota of a bucket that is about to be removed.
     pub(crate) fn retain_quota(&mut self, name: &str) {
-        if let Some(bucket) = self.buckets.get(name).filter(|bucket| bucket.has_quota()) {
+        let Some(bucket) = self.buckets.get(name) else {
+            return;
+        };
+        let mut tags = bucket.tags.clone();
+        tags.retain(|(key, _)| self.tag_quotas.is_reserved(key));
+        if bucket.has_quota() || !tags.is_empty() {
             let retained = self.retained_quotas.make_mut();
             if retained.len() >= RETAINED_MAX {
                 retained.remove(0);
@@ -29,6 +37,7 @@ impl State {
                 bucket: name.to_owned(),
                 bytes: bucket.quota,
                 objects: bucket.object_quota,
+                tags,
             });
         }
     }
@@ -48,6 +57,7 @@ impl State {
             {
                 bucket.quota = quota.bytes;
                 bucket.object_quota = quota.objects;
+                bucket.tags = quota.tags;
             }
         }
     }

@@ -32,6 +32,8 @@ pub enum Subject<'a> {
     ServiceAccount(&'a str),
     /// The rate limit of a user or bucket.
     RateLimit(Scope, &'a str),
+    /// The quota of a bucket tag.
+    TagQuota(&'a str),
     /// The runtime settings.
     Settings,
     /// The roles of the drives, and the planned moves.
@@ -51,6 +53,7 @@ fn bucket_revision(bucket: &Bucket) -> String {
     settings.deleting = false;
     settings.closed_epoch = Epoch::ZERO;
     settings.charged_to = None;
+    settings.charged_to_id = 0;
     let replication = settings.replication.take().unwrap_or_default();
     let targets = Vec::from_iter(replication.targets.iter().map(|target| {
         let config = &target.config;
@@ -95,6 +98,7 @@ impl State {
             Subject::RateLimit(scope, name) => {
                 self.rate_limits.entries(scope).get(name).map(digest)
             }
+            Subject::TagQuota(tag) => self.tag_quotas.all().get(tag).map(digest),
             Subject::Settings => Some(digest(&self.settings.current.id)),
             Subject::Layout => Some(digest(&self.layout.plan_revision)),
         };
@@ -130,6 +134,7 @@ impl Command {
         match self.innermost() {
             Self::Identity { change, .. } => change.subject(),
             Self::SetRateLimit { scope, name, .. } => Some(Subject::RateLimit(*scope, name)),
+            Self::SetTagQuota { tag, .. } => Some(Subject::TagQuota(tag)),
             Self::Settings { .. } => Some(Subject::Settings),
             Self::Layout(_) => Some(Subject::Layout),
             command => command.configured_bucket().map(Subject::Bucket),

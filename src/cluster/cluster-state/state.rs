@@ -31,6 +31,7 @@ use crate::settings::Settings;
 use crate::setup::SetupRecord;
 use crate::shared::Shared;
 use crate::sites::Sites;
+use crate::tag_quotas::TagQuotas;
 
 /// A drive's ID together with its position in the deployment.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -117,6 +118,9 @@ pub struct State {
     /// The rate limits of users and buckets.
     #[serde(default, skip_serializing_if = "RateLimits::is_empty")]
     pub rate_limits: Shared<RateLimits>,
+    /// The quotas that span the buckets with one tag.
+    #[serde(default, skip_serializing_if = "TagQuotas::is_empty")]
+    pub tag_quotas: Shared<TagQuotas>,
     /// The quotas of deleted buckets, oldest first.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub retained_quotas: Shared<Vec<RetainedQuota>>,
@@ -234,6 +238,7 @@ impl State {
             Command::SetRateLimit { scope, name, limit } => {
                 self.set_rate_limit(*scope, name, *limit)
             }
+            Command::SetTagQuota { tag, quota } => self.tag_quotas.make_mut().set(tag, *quota),
             Command::RaiseFormatLevel { level } => self.raise_level(*level),
             Command::AtFormatLevel(leveled) => self.apply(index, leveled.command()?)?,
             Command::Deduplicated { command, .. } => self.apply(index, command)?,

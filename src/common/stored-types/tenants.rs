@@ -1,4 +1,4 @@
-//! Rate limits.
+//! Rate limits, and the quotas of bucket tags.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU64;
@@ -55,5 +55,23 @@ impl RateLimits {
             Scope::User => &self.users,
             Scope::Bucket => &self.buckets,
         }
+    }
+}
+
+/// The limits that all buckets with one tag share. `None` is unlimited.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+#[serde(default, deny_unknown_fields)]
+pub struct TagQuota {
+    /// The size limit in bytes.
+    pub size: Option<NonZeroU64>,
+    /// The limit on versions, delete markers and open uploads.
+    pub objects: Option<NonZeroU64>,
+}
+
+impl TagQuota {
+    /// Returns whether there is neither limit.
+    pub fn is_unlimited(self) -> bool {
+        self == Self::default()
     }
 }

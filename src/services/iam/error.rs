@@ -103,7 +103,7 @@ pub fn map_propose_error(error: &ProposeError) -> S3Error {
             let message = "Credential is not allowed to be same as admin access key";
             return S3Error::new(ErrorCode::XMinioInvalidIAMCredentials, message);
         }
-        CommandError::BucketReserved => {
+        CommandError::BucketReserved | CommandError::TagReserved(_) => {
             return S3Error::new(ErrorCode::AccessDenied, cause.to_string());
         }
         CommandError::PolicyInUse => ErrorCode::XMinioIAMPolicyInUse,

@@ -228,6 +228,7 @@ impl Identities {
             groups: BTreeSet::new(),
             changed_ms: now_ms,
             sessions_since: epoch,
+            created_epoch: 0,
             login: Some(String::new()),
             ldap_groups: None,
             lookup_failure: None,
