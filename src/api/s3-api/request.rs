@@ -17,6 +17,7 @@ mod restrictions;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 
+use admission::{BucketLabels, UsageCharge};
 use auth::{Action, ConditionValues, Identity, Resource};
 use bytes::Bytes;
 use cluster_state::{Bucket, Command, ProposeError, State};
@@ -56,6 +57,8 @@ struct Authorization {
 
 /// An authorized request, as passed to an operation's handler.
 pub(crate) struct S3Request {
+    /// The name of the operation.
+    operation: &'static str,
     /// The request's authorization. `None` for `DeleteObjects`, whose entries are authorized
     /// individually.
     pub(crate) grant: Option<Grant>,
@@ -181,14 +184,38 @@ impl S3Request {
         self.ctx.guardrails().for_changes(&self.state)
     }
 
-    /// Counts the request against the rate limit of a bucket that it is authorized to use.
+    /// Counts the request against the rate limit and the usage of a bucket that it is authorized to
+    /// use.
     pub(crate) fn charge_bucket(&self, name: &BucketName) -> Result<(), S3Error> {
-        if !self.state.buckets.contains_key(name.as_str()) {
-            return Ok(());
+        let bucket = self.state.buckets.get(name.as_str());
+        if bucket.is_some() {
+            let admission = &self.body_state.admission;
+            admission.charge_bucket(name.as_str(), &self.state.rate_limits)?;
         }
-        self.body_state
-            .admission
-            .charge_bucket(name.as_str(), &self.state.rate_limits)
+        self.charge_usage(bucket.map(|bucket| (name, bucket)));
+        Ok(())
+    }
+
+    /// Counts an authorized request in the usage history of its user and its bucket.
+    fn charge_usage(&self, bucket: Option<(&BucketName, &Bucket)>) {
+        let tracker = self.body_state.tracker.as_ref();
+        let Some(tracker) = tracker.filter(|tracker| tracker.needs_charge()) else {
+            return;
+        };
+        let user = self.ctx.principal_name();
+        let describe = |(name, bucket): (&BucketName, &Bucket)| BucketLabels {
+            name: name.to_string(),
+            owner: bucket.owner().map(|(name, id)| (name.to_owned(), id)),
+            tags: bucket.tags.clone(),
+            time: self.now,
+        };
+        let labels: &dyn Fn() -> BucketLabels = &|| bucket.map(describe).unwrap_or_default();
+        tracker.charge_usage(&UsageCharge {
+            operation: self.operation,
+            time: self.now,
+            user: (user, self.state.identities.user_id(user).unwrap_or(0)),
+            bucket: bucket.map(|(_, bucket)| (bucket.id(), labels)),
+        });
     }
 
     /// Selects the version whose metadata the request changes, with the revision that it requires.
@@ -415,6 +442,7 @@ impl S3Handler {
         check_keys_are_protected(&request, client)?;
         let payload_auth = PayloadAuth::new(authenticated.verified.as_mut(), &head.headers);
         let mut req = S3Request {
+            operation: op.name(),
             grant,
             if_revision: revision::required(head, op, &state)?,
             event_context: (self.may_cause_event(head, op, &state))
@@ -440,8 +468,10 @@ impl S3Handler {
         if req.document.is_some() {
             req.reauthorize(self).await?;
         }
-        if let Some(bucket) = op.bucket().filter(|_| req.grant.is_some()) {
-            req.charge_bucket(bucket)?;
+        match op.bucket() {
+            Some(bucket) if req.grant.is_some() => req.charge_bucket(bucket)?,
+            Some(_) => {}
+            None => req.charge_usage(None),
         }
         tracing::trace!(grant = ?req.grant, "request authorized");
         Ok((request.op, req))

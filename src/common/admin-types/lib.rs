@@ -66,6 +66,7 @@ pub mod speed_test;
 pub mod standby;
 pub mod tenants;
 pub mod update;
+pub mod usage;
 
 use serde::de::DeserializeOwned;
 use serde_json::Value;

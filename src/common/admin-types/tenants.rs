@@ -1,7 +1,10 @@
-//! Rate limits, and the recent load of users and buckets. MinIO has no such routes.
+//! Rate limits, tag quotas, and the recent load of users and buckets. MinIO has no such routes.
 
+use s3_types::{TagSet, TagTarget};
 use serde::{Deserialize, Serialize};
-pub use stored_types::tenants::{RateLimit, RateLimits, Scope};
+pub use stored_types::tenants::{RateLimit, RateLimits, Scope, TagQuota};
+
+use crate::buckets::QuotaUsage;
 
 /// The kind of caller, which decides what part of a node's resources it may use.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -94,6 +97,36 @@ pub struct ActivityReport {
     pub entries: Vec<Activity>,
     /// The addresses of the nodes that are not included.
     pub unreachable_nodes: Vec<String>,
+}
+
+/// The quota of a bucket tag, and its use.
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
+#[cfg_attr(feature = "openapi", derive(schemars::JsonSchema))]
+pub struct TagQuotaStatus {
+    /// The tag, as `KEY=VALUE`.
+    pub tag: String,
+    /// The limits.
+    pub quota: TagQuota,
+    /// The number of buckets that have the tag.
+    pub buckets: u64,
+    /// What counts against the limits. Null until usage has been counted.
+    pub used: Option<QuotaUsage>,
+}
+
+/// Splits `KEY=VALUE` at the first `=`.
+///
+/// # Errors
+///
+/// Returns the reason if no bucket can have that tag.
+pub fn parse_tag(text: &str) -> Result<(&str, &str), String> {
+    let is_valid = |(key, value): &(&str, &str)| {
+        let pair = ((*key).to_owned(), (*value).to_owned());
+        TagSet::new(vec![pair], TagTarget::Bucket).is_ok()
+    };
+    text.split_once('=').filter(is_valid).ok_or_else(|| {
+        "expected a bucket tag as KEY=VALUE, with 1 to 128 and at most 256 printable characters"
+            .to_owned()
+    })
 }
 
 #[cfg(test)]

@@ -12,6 +12,8 @@ use metrics_page::{Page, labels};
 use parking_lot::RwLock;
 use types::Timestamp;
 
+use crate::usage_counters::{ChargedRequest, UsageCharge, UsageCounters};
+
 /// Upper bounds of the time-to-first-byte histogram buckets, in seconds.
 pub const TTFB_SECONDS: [f64; 8] = [0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0];
 
@@ -47,7 +49,11 @@ type BucketCounters = BTreeMap<&'static str, Arc<OperationCounters>>;
 
 /// The request counters of all buckets on this node.
 #[derive(Debug, Default)]
-pub struct BucketStats(RwLock<Table>);
+pub struct BucketStats {
+    table: RwLock<Table>,
+    /// The counters of the usage history.
+    pub usage: Arc<UsageCounters>,
+}
 
 #[derive(Debug, Default)]
 struct Table {
@@ -77,13 +83,15 @@ impl BucketStats {
         BucketRequest(Arc::new(RequestState {
             stats: Arc::clone(self),
             counters: OnceLock::new(),
+            charged: OnceLock::new(),
+            uncharged_bytes: AtomicU64::new(0),
             has_response: AtomicBool::new(false),
         }))
     }
 
     /// Returns the counters of one bucket, or of all.
     fn select(&self, bucket: Option<&str>) -> Vec<(String, BucketCounters)> {
-        let table = self.0.read();
+        let table = self.table.read();
         let all = table.buckets.iter();
         all.filter(|(name, _)| bucket.is_none_or(|bucket| bucket == *name))
             .map(|(name, counters)| (name.clone(), counters.clone()))
@@ -160,7 +168,7 @@ impl BucketStats {
             counters.in_flight.load(Relaxed) == 0 && idle_secs > IDLE_SECS_MAX
         };
         // Search under the read lock, which does not block requests.
-        let table = self.0.read();
+        let table = self.table.read();
         let obsolete = table.buckets.iter().filter(|(name, counters)| {
             let is_evicted = table.pairs >= PAIRS_MAX && counters.values().all(is_idle);
             *name != OVERFLOW_BUCKET && (is_evicted || !exists(name))
@@ -168,17 +176,17 @@ impl BucketStats {
         let obsolete: Vec<String> = obsolete.map(|(name, _)| name.clone()).collect();
         drop(table);
         for name in obsolete {
-            let mut table = self.0.write();
+            let mut table = self.table.write();
             let removed = table.buckets.remove(&name);
             table.pairs -= removed.map_or(0, |counters| counters.len());
         }
     }
 
     fn get_or_create(&self, bucket: &str, operation: &'static str) -> Arc<OperationCounters> {
-        if let (_, Some(counters)) = self.0.read().find(bucket, operation) {
+        if let (_, Some(counters)) = self.table.read().find(bucket, operation) {
             return counters;
         }
-        let mut table = self.0.write();
+        let mut table = self.table.write();
         let (bucket, found) = table.find(bucket, operation);
         found.unwrap_or_else(|| {
             table.pairs += 1;
@@ -201,6 +209,9 @@ pub struct BucketRequest(Arc<RequestState>);
 struct RequestState {
     stats: Arc<BucketStats>,
     counters: OnceLock<Arc<OperationCounters>>,
+    charged: OnceLock<ChargedRequest>,
+    /// The bytes that were received before the request was authorized.
+    uncharged_bytes: AtomicU64,
     has_response: AtomicBool,
 }
 
@@ -215,6 +226,22 @@ impl BucketRequest {
         });
     }
 
+    /// Returns whether [`Self::charge_usage`] would count the request.
+    pub fn needs_charge(&self) -> bool {
+        self.0.stats.usage.is_enabled() && self.0.charged.get().is_none()
+    }
+
+    /// Counts an authorized request in the usage history, unless it has been counted.
+    pub fn charge_usage(&self, charge: &UsageCharge<'_>) {
+        self.0.charged.get_or_init(|| {
+            let charged = self.0.stats.usage.charge(charge);
+            if let bytes @ 1.. = self.0.uncharged_bytes.load(Relaxed) {
+                charged.record_received(bytes);
+            }
+            charged
+        });
+    }
+
     fn add(&self, counter: impl Fn(&OperationCounters) -> &AtomicU64, amount: usize) {
         if let Some(counters) = self.0.counters.get() {
             counter(counters).fetch_add(amount as u64, Relaxed);
@@ -224,11 +251,19 @@ impl BucketRequest {
     /// Records bytes of the request body.
     pub fn record_received(&self, len: usize) {
         self.add(|counters| &counters.received_bytes, len);
+        if let Some(charged) = self.0.charged.get() {
+            charged.record_received(len as u64);
+        } else {
+            self.0.uncharged_bytes.fetch_add(len as u64, Relaxed);
+        }
     }
 
     /// Records bytes of the response body.
     pub fn record_sent(&self, len: usize) {
         self.add(|counters| &counters.sent_bytes, len);
+        if let Some(charged) = self.0.charged.get() {
+            charged.record_sent(len as u64);
+        }
     }
 
     /// Records the status and the time to first byte.

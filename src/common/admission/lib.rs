@@ -23,6 +23,7 @@ mod pool;
 mod slow_client;
 mod table;
 mod turns;
+mod usage_counters;
 
 pub use admin_types::tenants::CallerClass;
 pub use allocator::Account;
@@ -34,6 +35,7 @@ pub use meter::{Meters, Traffic, busiest};
 pub use network::client_network;
 pub use pool::Permit;
 pub use slow_client::SlowClientDetector;
+pub use usage_counters::{BucketLabels, DayCounts, RequestCounts, UsageCharge, UsageCounters};
 
 #[cfg(test)]
 mod tests;

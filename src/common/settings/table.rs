@@ -535,6 +535,11 @@ table! {
         USER_BUCKET_SIZE: u64 = size!(), default("8MiB");
     }
 
+    pub mod usage = Runtime("usage", "daily history of usage") {
+        /// Record the [daily usage](../monitor/usage.md), and the used space for the forecast.
+        HISTORY: bool = switch(), default("on");
+    }
+
     pub mod website_listener = Startup("", "the listener for static websites") {
         /// Same as `--website-address`.
         WEBSITE_ADDRESS: String = text(), unset("websites are not served");

@@ -119,6 +119,8 @@ pub struct Config {
     pub replication_queue_limit: Option<u64>,
     /// Limits on the cluster state, for changes made through this node.
     pub state_limits: cluster_state::Limits,
+    /// Whether this node records the daily usage.
+    pub records_usage: bool,
     /// The external identity providers.
     pub identity: IdentityConfig,
     /// The targets of audit records and logs.
@@ -254,6 +256,7 @@ fn build_config(flags: &Flags, vars: &Variables) -> Result<Config, Error> {
             .optional(&general::REPLICATION_QUEUE_LIMIT)?
             .map(u64::from),
         state_limits: state_limits(vars)?,
+        records_usage: vars.get(&settings::table::usage::HISTORY)?,
         identity: identity::read(vars, certs_dir, &mut warnings)?,
         webhooks: webhooks::read(vars, certs_dir)?,
         notify_targets: notify_targets::read(&vars.to_map(), &BTreeMap::new()),

@@ -78,6 +78,7 @@ impl Config {
             website: website::read(&vars)?,
             maintenance: maintenance_config(&vars)?,
             state_limits: state_limits(&vars)?,
+            records_usage: vars.get(&settings::table::usage::HISTORY)?,
             identity: identity::read(&vars, self.startup_env.certs_dir.as_deref(), &mut warnings)?,
             webhooks: webhooks::read(&vars, self.startup_env.certs_dir.as_deref())?,
             notify_targets,

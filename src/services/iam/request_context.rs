@@ -121,12 +121,16 @@ impl RequestContext {
         if is_administrator(is_allowed) {
             return Principal::Administrator;
         }
-        let name = match &self.identity {
+        Principal::Tenant(self.principal_name().to_owned())
+    }
+
+    /// Returns the name of the user behind the caller's access key or session.
+    pub fn principal_name(&self) -> &str {
+        match &self.identity {
             Identity::Anonymous => ANONYMOUS_PRINCIPAL,
             Identity::User(_, name) => name,
             Identity::Root(_) => ROOT_PRINCIPAL,
-        };
-        Principal::Tenant(name.to_owned())
+        }
     }
 
     /// Returns the deployment's guardrails.

@@ -323,6 +323,17 @@ choices! {
         /// Neither, so that only the users are listed.
         None = "users-only",
     }
+    /// What usage is summed by.
+    #[derive(Default)]
+    UsageGrouping or Bucket else "Set `by` to `bucket`, `tag` or `user`." {
+        /// Buckets.
+        #[default]
+        Bucket = "bucket",
+        /// The tags of buckets.
+        Tag = "tag",
+        /// Users, with the buckets that they own.
+        User = "user",
+    }
     /// What becomes of the users of an OIDC provider's former issuer.
     FormerUsers else "Set `users` to `keep` or `remove`." {
         /// The subjects of both issuers are the same people.

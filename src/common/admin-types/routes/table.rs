@@ -16,14 +16,15 @@ use super::parameters::{
     AccountStatus, Anonymize, Arguments, Bucket, CautionFlag, CommaList, ControlFlags, Count,
     DaysAhead, Descriptor, ExplicitFlag, FormerUsers, Hidden, KeyTypes, LenientNumber, Name, Node,
     OrEmpty, OtherFlags, Parameter, Period, PrefixOrder, Presence, ProviderName, ProviderType,
-    Realm, RolloutFlags, ServiceCommand, SessionRealm, Subpath, Unchecked, Verbatim, Version2,
+    Realm, RolloutFlags, ServiceCommand, SessionRealm, Subpath, Unchecked, UsageGrouping, Verbatim,
+    Version2,
 };
 use super::{OnNodes, Permission, Property, Request, Route, Target};
 use crate::{
     access, access_keys as keys, advisor, audit, batch, buckets, bulk, config, damage, diagnostics,
     events, fault_map, heal, history, iam, iam_archive, import, info, jobs, kms, layout, lifecycle,
     links, node_ca, parity, pools, prefixes, replication, secret, service, speed_test, standby,
-    tenants, update,
+    tenants, update, usage,
 };
 
 type ByName<T> = BTreeMap<String, T>;
@@ -296,6 +297,31 @@ routes! { $
         /// Sets the quota of a bucket.
         SetQuota { bucket: String } = PUT "set-bucket-quota" AnyOf ["SetBucketQuota"],
             Json<buckets::BucketQuota> => Empty;
+        /// Lists the quotas that span the buckets with one tag, and their use.
+        ListTagQuotas = GET "tag-quotas" AnyOf ["GetBucketQuota"],
+            Empty => Json<Vec<tenants::TagQuotaStatus>>;
+        /// Returns the quota of a tag, given as `KEY=VALUE`, and its revision.
+        GetTagQuota { tag: String } = GET "tag-quota" AnyOf ["GetBucketQuota"],
+            Empty => Json<tenants::TagQuota>;
+        /// Replaces the quota of a tag. One without limits removes it.
+        SetTagQuota { tag: String } = PUT "tag-quota" AnyOf ["SetBucketQuota"],
+            Json<tenants::TagQuota> => Empty;
+        /// Returns the daily usage of the last 31 days, or between two days. `name` selects one
+        /// bucket, user or tag key, `value` the tag's value, and `id` an earlier holder of the
+        /// name. A caller who is neither allowed nor denied the action gets their own usage.
+        GetUsageHistory {
+            from: Verbatim, to: Verbatim, by: UsageGrouping, name: Verbatim, value: Verbatim,
+            id: Verbatim
+        }: OnNodes = GET "usage/history" AnyOf ["DataUsageInfo"],
+            Empty => Json<usage::UsageHistory>;
+        /// Returns the usage of a month, given as `YYYY-MM`, or of the current one. `tag` limits a
+        /// report by tag to one key. A caller who is neither allowed nor denied the action gets
+        /// their own usage.
+        GetUsageReport { month: Verbatim, by: UsageGrouping, tag: Verbatim }
+            = GET "usage/report" AnyOf ["DataUsageInfo"], Empty => Json<usage::UsageReport>;
+        /// Returns that report as CSV.
+        GetUsageCsv { month: Verbatim, by: UsageGrouping, tag: Verbatim }
+            = GET "usage/csv" AnyOf ["DataUsageInfo"], Empty => Text;
         /// Returns what a lifecycle configuration of up to 256 KiB would change now, or in
         /// `days-ahead` days. Repeat with `nextMarker` until it is absent. Needs both actions.
         DryRunLifecycle { bucket: String, marker: Verbatim, days_ahead "days-ahead": DaysAhead }
