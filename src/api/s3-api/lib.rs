@@ -57,6 +57,6 @@ mod versioning;
 
 pub use handler::{EventSubscriber, S3Handler, S3HandlerConfig};
 pub use ignored_acls::IgnoredAcls;
-pub use quota::{Quotas, ScannedUsage, UsageSource};
+pub use quota::{Quotas, ScannedUsage, TagSource, UsageSource};
 pub use response::ResponseBody;
 pub use sse::replication::ReplicationDecryptor;

@@ -1,9 +1,10 @@
-//! Enforces bucket quotas.
+//! Enforces the quotas of buckets and of their tags.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
+use admin_types::tenants::TagQuota;
 use cluster_state::Bucket;
 use parking_lot::Mutex;
 use s3_types::{ErrorCode, S3Error};
@@ -16,8 +17,11 @@ const INTERVAL: Duration = Duration::from_millis(50);
 
 /// Returns a bucket's usage according to the drives' counters.
 pub type UsageSource = Box<dyn Fn(BucketId) -> ScannedUsage + Send + Sync>;
+/// Returns each tag of a bucket that has a quota, the quota, and the usage of all its buckets.
+pub type TagSource = Box<dyn Fn(&Bucket) -> Vec<(String, TagQuota, ScannedUsage)> + Send + Sync>;
 
 /// A bucket's usage when the drives' counters were last read.
+#[derive(Clone, Copy, Default)]
 pub struct ScannedUsage {
     /// Bytes of all object versions.
     pub version_bytes: u64,
@@ -30,7 +34,52 @@ pub struct ScannedUsage {
 /// Estimates the usage of buckets with a quota: the last scan, plus this node's writes since.
 pub struct Quotas {
     usage: UsageSource,
-    unscanned: Mutex<BTreeMap<BucketId, UnscannedUsage>>,
+    tags: TagSource,
+    unscanned: Mutex<BTreeMap<QuotaScope, UnscannedUsage>>,
+}
+
+/// What a quota covers.
+#[derive(Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum QuotaScope {
+    Bucket(BucketId),
+    /// The buckets with this tag.
+    Tag(String),
+}
+
+/// One of the quotas that a write must fit.
+struct Limit {
+    scope: QuotaScope,
+    bytes: Option<u64>,
+    objects: Option<u64>,
+    usage: ScannedUsage,
+}
+
+impl Limit {
+    fn size_error(&self) -> S3Error {
+        let code = ErrorCode::XMinioAdminBucketQuotaExceeded;
+        let QuotaScope::Tag(tag) = &self.scope else {
+            return code.into();
+        };
+        let message = format!(
+            "The buckets with the tag {tag} have reached their shared size limit. Remove versions \
+             or incomplete uploads, or raise the tag's quota."
+        );
+        S3Error::new(code, message)
+    }
+
+    fn object_error(&self) -> S3Error {
+        let cause = match &self.scope {
+            QuotaScope::Bucket(_) => "The bucket has reached its".to_owned(),
+            QuotaScope::Tag(tag) => {
+                format!("The buckets with the tag {tag} have reached their shared")
+            }
+        };
+        let message = format!(
+            "{cause} object limit. Remove versions, delete markers or incomplete uploads, or raise \
+             the quota."
+        );
+        S3Error::new(ErrorCode::XMinioAdminBucketQuotaExceeded, message)
+    }
 }
 
 #[derive(Default)]
@@ -44,8 +93,9 @@ struct UnscannedUsage {
 /// Quota reserved for one write. Dropping it frees the quota, unless the write may have committed.
 pub(crate) struct QuotaReservation<'a> {
     quotas: &'a Quotas,
-    /// `None` where a bucket has no quota.
-    reserved: Option<(BucketId, QuotaCharge)>,
+    /// The quotas in which `charge` is reserved.
+    scopes: Vec<QuotaScope>,
+    charge: QuotaCharge,
     /// What the write frees when it commits.
     freed: QuotaCharge,
     /// Whether a write without a body has started.
@@ -67,8 +117,39 @@ impl Quotas {
     pub fn new(usage: UsageSource) -> Self {
         Self {
             usage,
+            tags: Box::new(|_| Vec::new()),
             unscanned: Mutex::default(),
         }
+    }
+
+    /// Also enforces the quotas of tags.
+    #[must_use]
+    pub fn with_tags(self, tags: TagSource) -> Self {
+        Self { tags, ..self }
+    }
+
+    /// Returns the bucket's own quota, then those of its tags.
+    fn limits(&self, bucket: &Bucket) -> Vec<Limit> {
+        let own = bucket.has_quota().then(|| Limit {
+            scope: QuotaScope::Bucket(bucket.id()),
+            bytes: bucket.quota,
+            objects: bucket.object_quota,
+            usage: (self.usage)(bucket.id()),
+        });
+        let shared = (self.tags)(bucket).into_iter();
+        let shared = shared.map(|(tag, quota, usage)| Limit {
+            scope: QuotaScope::Tag(tag),
+            bytes: quota.size.map(u64::from),
+            objects: quota.objects.map(u64::from),
+            usage,
+        });
+        own.into_iter().chain(shared).collect()
+    }
+
+    /// Returns the bytes that the tightest size limit left at the last scan, if there is a limit.
+    pub(crate) fn free_bytes(&self, bucket: &Bucket) -> Option<u64> {
+        let free = |limit: Limit| Some(limit.bytes?.saturating_sub(limit.usage.charged.bytes));
+        self.limits(bucket).into_iter().filter_map(free).min()
     }
 
     /// Reserves quota for a write. Takes no lock if the bucket has no quota.
@@ -85,44 +166,39 @@ impl Quotas {
         write: WriteCharge,
         replaced: QuotaCharge,
     ) -> Result<QuotaReservation<'_>, S3Error> {
-        if !bucket.has_quota() {
-            return Ok(QuotaReservation {
-                quotas: self,
-                reserved: None,
-                freed: QuotaCharge::default(),
-                is_committing: false,
-                body_complete: None,
-            });
-        }
-        let usage = (self.usage)(bucket.id());
-        let mut unscanned = self.unscanned.lock();
-        let unscanned = unscanned.entry(bucket.id()).or_default();
-        if let Some(until) = usage.until {
-            unscanned.written = unscanned.written.split_off(&until);
-        }
-        let stored = unscanned
-            .written
-            .values()
-            .fold(usage.charged, |sum, charge| sum + *charge);
         let (charge, freed) = match write {
             WriteCharge::Version(charge) => (charge, replaced),
             WriteCharge::Upload(charge) => (charge, QuotaCharge::default()),
         };
-        let total = (stored + unscanned.in_flight - replaced) + charge;
         let growth = charge - freed;
-        let code = ErrorCode::XMinioAdminBucketQuotaExceeded;
-        if growth.bytes > 0 && bucket.quota.is_some_and(|max| total.bytes > max) {
-            return Err(code.into());
+        let limits = self.limits(bucket);
+        if !limits.is_empty() {
+            let mut all = self.unscanned.lock();
+            for limit in &limits {
+                let unscanned = all.entry(limit.scope.clone()).or_default();
+                if let Some(until) = limit.usage.until {
+                    unscanned.written = unscanned.written.split_off(&until);
+                }
+                let written = unscanned.written.values();
+                let stored = written.fold(limit.usage.charged, |sum, charge| sum + *charge);
+                let total = (stored + unscanned.in_flight - replaced) + charge;
+                if growth.bytes > 0 && limit.bytes.is_some_and(|max| total.bytes > max) {
+                    return Err(limit.size_error());
+                }
+                if growth.objects > 0 && limit.objects.is_some_and(|max| total.objects > max) {
+                    return Err(limit.object_error());
+                }
+            }
+            for limit in &limits {
+                if let Some(unscanned) = all.get_mut(&limit.scope) {
+                    unscanned.in_flight = unscanned.in_flight + charge;
+                }
+            }
         }
-        if growth.objects > 0 && bucket.object_quota.is_some_and(|max| total.objects > max) {
-            let message = "The bucket has reached its object limit. Remove versions, delete \
-                           markers or incomplete uploads, or raise the quota.";
-            return Err(S3Error::new(code, message));
-        }
-        unscanned.in_flight = unscanned.in_flight + charge;
         Ok(QuotaReservation {
             quotas: self,
-            reserved: Some((bucket.id(), charge)),
+            scopes: limits.into_iter().map(|limit| limit.scope).collect(),
+            charge,
             is_committing: false,
             freed,
             body_complete: None,
@@ -143,12 +219,12 @@ impl Quotas {
     /// Its parts already count, so this reserves nothing. It fails if several nodes together
     /// accepted too many parts, or if the quota was lowered.
     pub(crate) fn check_completion(&self, bucket: &Bucket, size: u64) -> Result<(), S3Error> {
-        let free = |quota: u64| quota.saturating_sub((self.usage)(bucket.id()).version_bytes);
-        if bucket.quota.is_some_and(|quota| size > free(quota)) {
-            Err(ErrorCode::XMinioAdminBucketQuotaExceeded.into())
-        } else {
-            Ok(())
-        }
+        let is_exceeded = |limit: &Limit| {
+            let free = |quota: u64| quota.saturating_sub(limit.usage.version_bytes);
+            limit.bytes.is_some_and(|quota| size > free(quota))
+        };
+        let exceeded = self.limits(bucket).into_iter().find(is_exceeded);
+        exceeded.map_or(Ok(()), |limit| Err(limit.size_error()))
     }
 }
 
@@ -177,10 +253,11 @@ impl<'a> QuotaReservation<'a> {
     }
 
     fn release(&mut self, is_used: bool) {
-        if let Some((bucket, charge)) = self.reserved.take() {
+        let charge = self.charge;
+        for scope in std::mem::take(&mut self.scopes) {
             let now = Instant::now();
             let mut unscanned = self.quotas.unscanned.lock();
-            let unscanned = unscanned.entry(bucket).or_default();
+            let unscanned = unscanned.entry(scope).or_default();
             unscanned.in_flight = unscanned.in_flight - charge;
             if is_used {
                 let current = unscanned.written.range(now..).next();
@@ -394,6 +471,30 @@ mod tests {
             .commit(std::future::pending::<Result<(), ()>>())
             .now_or_never();
         assert!(fits(&quotas, &bucket, 40) && !fits(&quotas, &bucket, 41));
+    }
+
+    #[test]
+    fn buckets_share_the_quota_of_their_tag_and_the_error_names_it() {
+        let quota = TagQuota {
+            size: std::num::NonZeroU64::new(QUOTA),
+            objects: None,
+        };
+        let scanned = ScannedUsage {
+            version_bytes: 20,
+            charged: version(20),
+            until: None,
+        };
+        let tags = move |_: &Bucket| vec![("team=web".to_owned(), quota, scanned)];
+        let quotas = quotas().0.with_tags(Box::new(tags));
+        let (small, other) = (bucket(Some(50)), bucket(None));
+        assert!(!fits(&quotas, &small, 51), "its own quota still applies");
+        let first = quotas.reserve(&small, object(50), NOTHING).unwrap();
+        let error = quotas.reserve(&other, object(31), NOTHING).err().unwrap();
+        assert!(error.message.contains("team=web"), "{}", error.message);
+        first.finish(true);
+        assert!(fits(&quotas, &other, 30) && !fits(&quotas, &other, 31));
+        assert!(quotas.check_completion(&other, 81).is_err());
+        assert_eq!(quotas.free_bytes(&other), Some(80));
     }
 
     #[test]

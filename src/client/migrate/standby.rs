@@ -6,7 +6,10 @@ use std::time::Duration;
 
 use admin_types::iam_archive::{REVOCATIONS, archive_path};
 use admin_types::kms::MasterKeyInfo;
-use admin_types::routes::{CreateMasterKey, GetStandbyStatus, ListMasterKeys, SetSettings};
+use admin_types::routes::{
+    CreateMasterKey, GetStandbyStatus, ListMasterKeys, ListTagQuotas, SetSettings, SetTagQuota,
+};
+use admin_types::tenants::TagQuota;
 use bucket_settings::{Destination, Documents, SettingKind, deny_all_bucket_policy};
 use futures_util::future::BoxFuture;
 use futures_util::{TryStreamExt, stream};
@@ -216,6 +219,29 @@ impl SettingsCopier {
                 tokio::time::sleep(SETTING_CHECK_INTERVAL).await;
             }
             Ok(true)
+        })
+    }
+
+    /// Makes the standby's tag quotas equal to `wanted`.
+    pub fn copy_tag_quotas(&self, mut wanted: BTreeMap<String, TagQuota>) -> Exceptions<'_> {
+        self.step("tag quotas".to_owned(), async move {
+            let standby = &self.context.target;
+            let is_unsupported =
+                |error: &Error| is_rejection(error) || error.code() == "NotImplemented";
+            let current = match standby.call(ListTagQuotas).await {
+                // A standby of an earlier release has none.
+                Err(error) if wanted.is_empty() && is_unsupported(&error) => Vec::new(),
+                current => current?,
+            };
+            for status in current {
+                if *wanted.entry(status.tag.clone()).or_default() == status.quota {
+                    wanted.remove(&status.tag);
+                }
+            }
+            for (tag, quota) in wanted {
+                standby.call_with(SetTagQuota { tag }, &quota).await?;
+            }
+            Ok(())
         })
     }
 

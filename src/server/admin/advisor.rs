@@ -711,14 +711,16 @@ fn check_configuration(facts: &Facts, findings: &mut Findings) {
     if let Some(warning) = &facts.weak_password {
         findings.add(Check::WeakRootPassword, "", warning);
     }
-    for (bucket, percent) in &facts.quota_percents {
-        if *percent >= QUOTA_NOTICE_PERCENT {
-            findings.add_to_group(
-                Check::QuotaReached,
-                "bucket",
-                bucket,
-                "the quota is reached or nearly reached",
-            );
+    for (kind, percents) in [
+        ("bucket", &facts.quota_percents),
+        ("tag", &facts.tag_quota_percents),
+    ] {
+        for (name, _) in percents
+            .iter()
+            .filter(|(_, percent)| *percent >= QUOTA_NOTICE_PERCENT)
+        {
+            let condition = "the quota is reached or nearly reached";
+            findings.add_to_group(Check::QuotaReached, kind, name, condition);
         }
     }
     for host in &facts.offline_oidc_hosts {

@@ -4,7 +4,9 @@
 mod bulk_jobs;
 mod lifecycle_preview;
 mod prefix_usage;
+mod tag_quotas;
 mod tenants;
+mod usage;
 
 use std::collections::BTreeMap;
 
@@ -25,7 +27,7 @@ use crate::archive::{Files, pack, unpack};
 use crate::context::AdminContext;
 use crate::handler::Handler;
 use crate::handler::access::{Access, Caller};
-use crate::response::{AdminResponse, zip_response};
+use crate::response::{AdminResponse, to_json, zip_response};
 use crate::unsupported;
 
 /// The file in which MinIO exports the remote targets.
@@ -131,6 +133,9 @@ impl Handler for routes::ExportBuckets {
                 files.insert(format!("{name}/{}", kind.row().file), document.into_bytes());
             }
         }
+        if only.is_none() && !ctx.state.tag_quotas.is_empty() {
+            files.insert(tag_quotas::FILE.to_owned(), to_json(&ctx.state.tag_quotas)?);
+        }
         Ok(zip_response(pack(files)?))
     }
 }
@@ -145,7 +150,9 @@ impl Handler for routes::ImportBuckets {
     async fn handle(self, ctx: &AdminContext) -> Result<BucketImportReport, S3Error> {
         let only = self.bucket.as_deref();
         let mut folders = BTreeMap::<String, Files>::new();
-        for (path, file) in unpack(&ctx.body)? {
+        let mut files = unpack(&ctx.body)?;
+        let tag_quotas = files.remove(tag_quotas::FILE).filter(|_| only.is_none());
+        for (path, file) in files {
             if let Some((name, setting)) = path.split_once('/')
                 && only.is_none_or(|only| only == name)
             {
@@ -161,6 +168,13 @@ impl Handler for routes::ImportBuckets {
                 result.error = error.message.to_string();
             }
             buckets.insert(name, result);
+        }
+        if let Some(file) = tag_quotas
+            && let Err(error) = tag_quotas::import(&file, ctx).await
+        {
+            // No bucket can have this name.
+            let result = buckets.entry("(tag quotas)".to_owned()).or_default();
+            result.error = error.message.to_string();
         }
         let needs_sync = |key: &str| {
             let mut kinds = SettingKind::ALL.iter();

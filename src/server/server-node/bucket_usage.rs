@@ -4,24 +4,29 @@
 mod collector;
 mod drives;
 mod groups;
+mod history;
 mod metrics;
 mod slot_bytes;
+mod tags;
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 use std::sync::Arc;
 use std::time::Duration;
 
+use admin_types::usage::StoredUsage;
 use cluster_state::{ClusterState, IndexKey, Shared, State};
 pub use collector::run_collector;
 use drive::{ObjectDistribution, UsageCounters};
 pub use drives::{report_drive_usage, run_full_counts};
 use futures_util::future::BoxFuture;
+pub use history::record_history;
 use proto::admin::{BucketTotals, BucketUsageRequest, BucketUsageResponse};
 use s3_api::ScannedUsage;
 use serde::{Deserialize, Serialize};
 pub use slot_bytes::{UnknownSlotUsage, bytes_per_position};
 use support::tick;
+pub use tags::enforced_tag_quotas;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use types::{BucketId, BucketUsage, NodeId, QuotaCharge, Slot, Timestamp};
@@ -54,6 +59,10 @@ pub struct UsageSnapshot {
     pub(crate) parts: BTreeMap<u64, u64>,
     /// By bucket ID: overhead bytes and charged objects, as in [`UsageCounters`].
     charges: Shared<BTreeMap<u64, [u64; 2]>>,
+    /// By bucket ID, unless both are zero: bytes of noncurrent versions, and open uploads. Only the
+    /// history needs them, so they are not stored.
+    #[serde(skip)]
+    details: Shared<BTreeMap<u64, [u64; 2]>>,
     /// The lowest parity of any object version.
     pub(crate) lowest_parity: Option<u32>,
     /// The open multipart uploads in all buckets. Zero until the first count.
@@ -86,7 +95,10 @@ impl UsageSnapshot {
             let distribution = self.distribution(id);
             let [overhead_bytes, charged_objects] =
                 self.charges.get(&id).copied().unwrap_or_default();
+            let [noncurrent_bytes, uploads] = self.details.get(&id).copied().unwrap_or_default();
             let totals = BucketTotals {
+                noncurrent_bytes,
+                uploads,
                 overhead_bytes,
                 charged_objects,
                 size_counts: distribution.sizes.into(),
@@ -155,6 +167,8 @@ impl UsageSnapshot {
             .iter()
             .map(|(id, totals)| (*id, [totals.overhead_bytes, totals.charged_objects]))
             .collect();
+        let details = all.buckets.iter();
+        let details = nonzero(details.map(|(id, it)| (*id, [it.noncurrent_bytes, it.uploads])));
         let to_array = |totals: BucketTotals| {
             [
                 totals.objects,
@@ -174,6 +188,7 @@ impl UsageSnapshot {
             distributions: distributions.into(),
             parts: all.parts,
             charges: charges.into(),
+            details,
             lowest_parity: all.lowest_parity,
             uploads: all.uploads,
         })
@@ -207,6 +222,7 @@ impl UsageSnapshot {
         let charges = totals
             .iter()
             .map(|(id, counters)| (*id, [counters.overhead_bytes, counters.charged_objects]));
+        let details = totals.iter();
         let mut next = Self {
             counted_ms: self.counted_ms,
             until: self.until,
@@ -214,6 +230,7 @@ impl UsageSnapshot {
             distributions: distributions.collect::<BTreeMap<_, _>>().into(),
             parts: parts.filter(|(_, bytes)| *bytes > 0).collect(),
             charges: charges.collect::<BTreeMap<_, _>>().into(),
+            details: nonzero(details.map(|(id, it)| (*id, [it.noncurrent_bytes, it.uploads]))),
             lowest_parity: self.lowest_parity,
             uploads: totals
                 .values()
@@ -251,6 +268,26 @@ impl UsageSnapshot {
             version_bytes: totals.map_or(0, |[.., bytes]| *bytes),
             charged: self.charged(bucket.as_u64()),
             until: self.until,
+        }
+    }
+
+    /// Returns what a bucket stores, by kind.
+    fn stored(&self, bucket: BucketId) -> StoredUsage {
+        let id = bucket.as_u64();
+        let [objects, _, delete_markers, bytes] =
+            self.buckets.get(&id).copied().unwrap_or_default();
+        let [noncurrent_bytes, uploads] = self.details.get(&id).copied().unwrap_or_default();
+        let upload_bytes = self.parts.get(&id).copied().unwrap_or(0);
+        let others = [objects, delete_markers, uploads].into_iter();
+        StoredUsage {
+            bytes: bytes.saturating_add(upload_bytes),
+            current_bytes: bytes.saturating_sub(noncurrent_bytes),
+            current_objects: objects,
+            noncurrent_bytes: noncurrent_bytes.min(bytes),
+            noncurrent_objects: others.fold(self.charged(id).objects, u64::saturating_sub),
+            upload_bytes,
+            uploads,
+            delete_markers,
         }
     }
 
@@ -295,6 +332,10 @@ impl UsageSnapshot {
     }
 }
 
+fn nonzero(entries: impl Iterator<Item = (u64, [u64; 2])>) -> Shared<BTreeMap<u64, [u64; 2]>> {
+    BTreeMap::from_iter(entries.filter(|(_, values)| *values != [0; 2])).into()
+}
+
 /// Periodically fetches usage from the leader, if that is another node. Never returns.
 pub fn follow_leader(
     cluster_state: Arc<ClusterState>,
@@ -302,7 +343,9 @@ pub fn follow_leader(
     sender: watch::Sender<UsageSnapshot>,
 ) -> BoxFuture<'static, ()> {
     Box::pin(async move {
-        let has_quota = |state: &State| state.buckets.find(IndexKey::HasQuota).next().is_some();
+        let has_quota = |state: &State| {
+            !state.tag_quotas.is_empty() || state.buckets.find(IndexKey::HasQuota).next().is_some()
+        };
         let started = Instant::now();
         let mut due = started;
         loop {
@@ -350,6 +393,7 @@ mod tests {
             uploads: u64::MAX,
             overhead_bytes: u64::MAX,
             charged_objects: u64::MAX,
+            noncurrent_bytes: u64::MAX,
             distribution,
         };
         let totals = (0..3 * PAGE_LEN as u64).map(|id| (u64::MAX - id, counters));
@@ -397,6 +441,25 @@ mod tests {
         }
         assert_eq!(estimate(1 << 40, 1501 + 1025), Some(1501));
         assert_eq!(estimate(1 << 40, 1501 + 1025 + 9000), Some(1501 + 9000));
+    }
+
+    #[test]
+    fn stored_usage_separates_current_noncurrent_and_uploads() {
+        let counters = UsageCounters {
+            bytes: 100,
+            noncurrent_bytes: 30,
+            part_bytes: 5,
+            objects: 2,
+            delete_markers: 1,
+            uploads: 4,
+            charged_objects: 10,
+            ..UsageCounters::default()
+        };
+        let totals = BTreeMap::from([(1, counters)]);
+        let snapshot = UsageSnapshot::default().with_totals(&totals, None, Timestamp::default());
+        let stored = snapshot.stored(BucketId::from_u64(1));
+        assert_eq!((stored.bytes, stored.current_bytes), (105, 70));
+        assert_eq!((stored.noncurrent_objects, stored.uploads), (3, 4));
     }
 
     #[test]

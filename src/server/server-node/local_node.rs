@@ -104,6 +104,8 @@ pub struct LocalNode {
     pub prefix_scans: PrefixScanStats,
     /// The latest bucket usage, summed here or fetched from the leader.
     pub usage: watch::Receiver<UsageSnapshot>,
+    /// Saves the daily usage.
+    pub usage_history: usage_history::Recorder,
     /// The parity that the usage omits.
     pub stored_parity: StoredParity,
     /// Keeps the health probes cheap.

@@ -48,6 +48,7 @@ impl MonitoredNode for LocalNode {
         // Release the channel first: a large page would delay the next count.
         let usage = self.usage.borrow().clone();
         usage.write_metrics(page, &state, self.cluster_state.now());
+        self.usage_history.write_metrics(page);
         root_credential::write_metrics(page, self);
         self.write_drive_metrics(page);
         self.write_capacity_metrics(page);

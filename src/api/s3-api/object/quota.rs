@@ -86,8 +86,8 @@ impl S3Handler {
         tags: &[(String, String)],
     ) -> Result<QuotaReservation<'_>, S3Error> {
         let mut growth = QuotaCharge::default();
-        if bucket.quota.is_some()
-            && !tags.is_empty()
+        if !tags.is_empty()
+            && self.quotas.free_bytes(bucket).is_some()
             && let Some(mut found) = look_up(self, bucket.id(), key, version).await?
         {
             let before = estimate_charge(key, found.header.size, &found.metadata);

@@ -33,6 +33,7 @@ pub(super) fn read_instead(
         Some("capacity.xml") => {
             let bucket = req.bucket(&op.bucket)?;
             let free = (handler.free_space)() / FREE_SPACE_UNIT * FREE_SPACE_UNIT;
+            let free = free.min(handler.quotas.free_bytes(&bucket).unwrap_or(u64::MAX));
             capacity_info(bucket.quota, handler.quotas.used_bytes(&bucket), free)
         }
         _ => return Err(error),

@@ -63,6 +63,8 @@ pub(crate) struct Facts {
     pub(crate) offline_oidc_hosts: Vec<String>,
     /// The buckets with a quota, and their use of the tighter limit in percent.
     pub(crate) quota_percents: Vec<(String, u64)>,
+    /// The same for the bucket tags with a quota.
+    pub(crate) tag_quota_percents: Vec<(String, u64)>,
     /// What is wrong with the root password. Set only if the caller is root.
     pub(crate) weak_password: Option<String>,
 }

@@ -41,6 +41,10 @@ pub(super) fn describe(command: &Command, before: &State) -> Option<String> {
         Command::SetBucketQuota { name, quota } => {
             format!("set quota of bucket {name}: size={}", limit(*quota))
         }
+        Command::SetTagQuota { tag, quota } => {
+            let [size, objects] = [quota.size, quota.objects].map(|it| limit(it.map(u64::from)));
+            format!("set quota of tag {tag}: size={size} objects={objects}")
+        }
         Command::SetBucketSetting { name, setting } => match setting {
             BucketSetting::Quota { bytes, objects } => {
                 let (bytes, objects) = (limit(*bytes), limit(*objects));

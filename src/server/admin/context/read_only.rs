@@ -9,7 +9,7 @@ use super::AdminContext;
 /// spread the change to both sites. Signing in and out stays possible.
 pub(crate) fn check_writable(command: &Command, ctx: &AdminContext) -> Result<(), S3Error> {
     let is_copied = match command.innermost() {
-        Command::IdentityBatch { .. } => true,
+        Command::IdentityBatch { .. } | Command::SetTagQuota { .. } => true,
         // Each site looks up its LDAP users itself, so each must be told who a new entry is.
         Command::Identity {
             change: IdentityChange::EnableUser { name, .. } | IdentityChange::RemoveUser { name },

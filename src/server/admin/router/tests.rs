@@ -138,6 +138,9 @@ fn every_handler_requires_what_its_row_documents() {
         "list-service-accounts",
         "revoke-tokens/{realm}",
         "share-links",
+        "usage/csv",
+        "usage/history",
+        "usage/report",
     ];
     assert_eq!(self_service, BTreeSet::from(expected));
 }

@@ -79,6 +79,10 @@ pub(super) fn report_for_caller(facts: Facts, ldap: &ServiceStatus, ctx: &AdminC
     })
 }
 
+fn quota_percent(used: u64, limit: Option<u64>) -> Option<u64> {
+    used.saturating_mul(100).checked_div(limit?)
+}
+
 impl ClusterAdmin {
     /// Refreshes the advisor's metric periodically, so that a scrape never waits. Never returns.
     pub fn run_advisor(self: Arc<Self>) -> BoxFuture<'static, ()> {
@@ -122,14 +126,25 @@ impl ClusterAdmin {
     fn quota_percents(&self) -> Vec<(String, u64)> {
         let state = self.node.cluster_state.view();
         let usage = self.node.usage.borrow();
-        let percent = |used: u64, limit: Option<u64>| used.saturating_mul(100).checked_div(limit?);
         let buckets = state.buckets.iter().filter_map(|(name, bucket)| {
             let used = usage.bytes(bucket.id()).charged;
-            let highest = percent(used.bytes, bucket.quota)
-                .max(percent(used.objects, bucket.object_quota))?;
+            let highest = quota_percent(used.bytes, bucket.quota)
+                .max(quota_percent(used.objects, bucket.object_quota))?;
             Some((name.to_owned(), highest))
         });
         buckets.collect()
+    }
+
+    fn tag_quota_percents(&self) -> Vec<(String, u64)> {
+        let state = self.node.cluster_state.view();
+        let tags = self.node.usage.borrow().tag_quotas(&state);
+        let tags = tags.into_iter().filter_map(|status| {
+            let (used, quota) = (status.used?, status.quota);
+            let highest = quota_percent(used.size, quota.size.map(u64::from))
+                .max(quota_percent(used.objects, quota.objects.map(u64::from)))?;
+            Some((status.tag, highest))
+        });
+        tags.collect()
     }
 
     /// Gathers the facts of all nodes. Needs no Raft quorum, and accesses no drive.
@@ -168,6 +183,7 @@ impl ClusterAdmin {
             uncertainty: health::assess(&cluster).uncertainty,
             public_buckets: public_buckets.ok().flatten(),
             quota_percents: self.quota_percents(),
+            tag_quota_percents: self.tag_quota_percents(),
             sites: sites.ok(),
             paused_jobs: state.jobs.controls.paused.clone(),
             drained_nodes: drained.map(|id| self.address(*id)).collect(),

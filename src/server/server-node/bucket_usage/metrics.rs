@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use admin_types::tenants::TagQuotaStatus;
 use cluster_state::State;
 use drive::ObjectDistribution;
 use metrics_page::{Page, Scope, labels};
@@ -83,6 +84,7 @@ impl UsageSnapshot {
         }
         if page.covers(&[Scope::Bucket]) {
             write_per_bucket(page, &buckets);
+            write_tag_quotas(page, &self.tag_quotas(state));
             let v2_name = "minio_bucket_usage_last_activity_nano_seconds";
             let v3_name = "minio_cluster_usage_buckets_since_last_update_seconds";
             write_age(page, age, v2_name, &[v3_name]);
@@ -116,6 +118,30 @@ fn write_totals(page: &mut Page, buckets: &[CountedBucket]) {
         let mut rows = page.rows(ranges, |((_, range), _)| labels(&[("range", range)]));
         rows.gauge(&format!("minio_cluster_{suffix}"), help, |row| *row.1);
     }
+}
+
+fn write_tag_quotas(page: &mut Page, quotas: &[TagQuotaStatus]) {
+    let mut rows = page.rows(quotas, |status| labels(&[("tag", &status.tag)]));
+    let help = "Size limit that the buckets with a tag share.";
+    rows.gauge("sarsen_tag_quota_total_bytes", help, |status| {
+        status.quota.size.map(u64::from)
+    });
+    let help = "Bytes that count against the size limit of a tag.";
+    rows.gauge("sarsen_tag_quota_used_bytes", help, |status| {
+        status.quota.size.and(status.used).map(|used| used.size)
+    });
+    let help = "Object limit that the buckets with a tag share.";
+    rows.gauge("sarsen_tag_quota_total_objects", help, |status| {
+        status.quota.objects.map(u64::from)
+    });
+    let help = "Versions, delete markers and open uploads that count against the limit of a tag.";
+    rows.gauge("sarsen_tag_quota_used_objects", help, |status| {
+        status
+            .quota
+            .objects
+            .and(status.used)
+            .map(|used| used.objects)
+    });
 }
 
 fn write_per_bucket(page: &mut Page, buckets: &[CountedBucket]) {

@@ -116,6 +116,7 @@ impl ApiBuilder {
 /// Passes changed settings to the components that are not rebuilt.
 fn apply_settings(node: &LocalNode, config: &Config) {
     node.cluster_state.set_limits(config.state_limits);
+    node.usage_history.set_enabled(config.records_usage);
     node.cluster_state
         .set_reserved_buckets(config.website.aliased_buckets());
     node.iam.set_root_disabled(config.trust.root_disabled);

@@ -20,7 +20,7 @@ pub(super) async fn leave_cluster(started: &StartedNode, node: &LocalNode, tasks
         return;
     }
     // If all nodes are stopping, no write will have a quorum later. `close` reports a failure.
-    let _ = audit_history::flush(node).await;
+    let _ = tokio::join!(audit_history::flush(node), node.usage_history.flush());
     let cluster = &started.cluster_handle;
     let time_limit = started.config.limits.shutdown_timeout;
     cluster.hand_over_leases().await;
@@ -34,6 +34,7 @@ pub(super) async fn leave_cluster(started: &StartedNode, node: &LocalNode, tasks
 /// Stops the tasks, flushes what they have left, and closes Raft and the drives.
 pub(super) async fn close(started: &StartedNode, node: &LocalNode, tasks: &TaskRegistry) {
     let (topology, sources) = (&node.topology, &node.sources);
+    node.usage_history.flush().await;
     tasks.stop(Phase::Work).await;
     if let Err(error) = audit_history::flush(node).await {
         let records = node.audit_history.node_status().pending;

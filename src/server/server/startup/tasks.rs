@@ -17,7 +17,9 @@ use server_host::tasks::{Phase, TaskGroup, TaskRegistry};
 use server_http::listen::Caller;
 use server_import::Importer;
 use server_node::argument_sync::follow_arguments;
-use server_node::bucket_usage::{UsageSnapshot, follow_leader, run_collector, run_full_counts};
+use server_node::bucket_usage::{
+    UsageSnapshot, follow_leader, record_history, run_collector, run_full_counts,
+};
 use server_node::initial_buckets::watch_bucket_directories;
 use server_node::join_audit::JoinAudit;
 use server_node::keyring::spawn_key_tasks;
@@ -160,6 +162,7 @@ pub(super) fn spawn_reporters(
     until_drain.spawn("metrics history", sampler);
     let history = capacity::run(node(), context.config.clone());
     until_drain.spawn("capacity history", history);
+    until_drain.spawn("usage history", record_history(node()));
     until_drain.spawn("status log", status_log::run(node()));
     let work = context.tasks.until(Phase::Work);
     work.spawn("audit history", audit_history::run(node()));

@@ -21,7 +21,7 @@ use server_host::tasks::TaskGroup;
 use server_http::listen::{Caller, Scheme};
 use server_import::{IMPORT_CALLER, Importer};
 use server_node::audit_history::open_audit_history;
-use server_node::bucket_usage::UsageSnapshot;
+use server_node::bucket_usage::{UsageSnapshot, enforced_tag_quotas};
 use server_node::heal_jobs::HealJobs;
 use server_node::initial_buckets::create_initial_buckets;
 use server_node::internal::open_internal_bucket;
@@ -91,7 +91,10 @@ pub(super) fn build_node(
     let replicator = new_replicator(context, started, &iam, &keyring, runner);
     let counted = usage.clone();
     let quotas = Quotas::new(Box::new(move |bucket| counted.borrow().bytes(bucket)));
+    let quotas = quotas.with_tags(enforced_tag_quotas(&started.cluster_state, usage.clone()));
     let internal = open_internal_bucket(started, &keyring);
+    let counters = &context.metrics.buckets.usage;
+    let usage_history = usage_history::Recorder::new(&internal, &started.cluster_state, counters);
     let node = Arc::new(LocalNode {
         quotas: Arc::new(quotas),
         ignored_acls: Arc::default(),
@@ -111,6 +114,7 @@ pub(super) fn build_node(
         keyring,
         encrypts_by_default: config.keys.default_encryption.is_some(),
         usage,
+        usage_history,
         stored_parity: Default::default(),
         report_cache: Default::default(),
         control: Arc::clone(context.control),

@@ -9,7 +9,7 @@ use std::time::Duration;
 use ::settings::table::{api, limits};
 use cluster_state::{
     AccessCopy, Bucket, ChangeToken, ClusterState, Command, FormatLevel, Identities,
-    MasterKeyState, PreparedBucket, ProposeError, SiteChange, StandbySite, State,
+    MasterKeyState, PreparedBucket, ProposeError, SiteChange, StandbySite, State, TagQuotas,
 };
 use iam::{Iam, RootKeys};
 use migrate::{PrimarySettings, STATE_BUCKET, SettingsCopier};
@@ -31,6 +31,7 @@ pub(super) enum Scope {
     Identities,
     DeletedBucket(String),
     Bucket(String),
+    TagQuotas,
     /// The buckets that only the standby has. They are reported, and kept.
     ExtraBuckets,
 }
@@ -80,6 +81,7 @@ enum Revision {
         Restrictions,
     ),
     Constant,
+    TagQuotas(ChangeToken<TagQuotas>),
     Bucket(Box<Bucket>, Restrictions),
 }
 
@@ -114,6 +116,7 @@ impl Primary<'_> {
             )),
             Scope::DeletedBucket(name) => deleted.contains(name).then_some(Revision::Constant),
             Scope::ExtraBuckets => Some(Revision::Constant),
+            Scope::TagQuotas => Some(Revision::TagQuotas(state.tag_quotas.change_token())),
             // The record of a migration would make the standby's versions count as migrated ones.
             Scope::Bucket(name) if deleted.contains(name) || name == STATE_BUCKET => None,
             Scope::Bucket(name) => {
@@ -144,7 +147,7 @@ impl CopiedSettings {
             .into_iter()
             .chain(deleted)
             .chain(buckets)
-            .chain([Scope::ExtraBuckets]);
+            .chain([Scope::TagQuotas, Scope::ExtraBuckets]);
         all.filter(|scope| !scopes.contains_key(scope) && primary.revision(scope).is_some())
             .collect()
     }
@@ -220,6 +223,10 @@ impl CopiedSettings {
                         Some(exceptions) => exceptions,
                         None => continue,
                     }
+                }
+                Scope::TagQuotas => {
+                    let quotas = primary.state.tag_quotas.all().clone();
+                    copier.copy_tag_quotas(quotas).await?
                 }
                 Scope::ExtraBuckets => find_extra_buckets(copier, cluster_state).await?,
                 _ => continue,
