@@ -47,7 +47,7 @@ const GROUPS: [(&str, &str, &str); 11] = [
     (
         "admin",
         "Monitoring",
-        "info fault-tolerance top metrics-history prometheus audit trace logs scanner event replicate",
+        "info fault-tolerance top usage metrics-history prometheus audit trace logs scanner event replicate",
     ),
     (
         "admin",

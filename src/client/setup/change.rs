@@ -2,6 +2,7 @@
 
 use std::fmt;
 
+use admin_types::tenants::TagQuota;
 use auth::SecretKey;
 use s3_types::TagSet;
 use serde_json::Value;
@@ -16,6 +17,7 @@ pub struct Change(pub(crate) Step);
 #[derive(PartialEq)]
 pub(crate) enum Step {
     Bucket(String, BucketStep),
+    SetTagQuota(String, TagQuota),
     SetPolicy(String, Value),
     CreateGroup(String),
     SetGroupPolicies(String, Names),
@@ -54,6 +56,7 @@ impl Change {
     pub fn subject(&self) -> (&'static str, Option<&str>) {
         match &self.0 {
             Step::Bucket(name, _) => ("bucket", Some(name)),
+            Step::SetTagQuota(tag, _) => ("tag", Some(tag)),
             Step::SetPolicy(name, _) => ("policy", Some(name)),
             Step::CreateGroup(name) | Step::SetGroupPolicies(name, _) => ("group", Some(name)),
             Step::User(name, _) => ("user", Some(name)),
@@ -88,6 +91,15 @@ impl fmt::Display for Change {
                 BucketStep::SetPolicy(Value::Null) => write!(f, "remove the policy of {subject}"),
                 BucketStep::SetPolicy(_) => write!(f, "set the policy of {subject}"),
             },
+            Step::SetTagQuota(_, quota) if quota.is_unlimited() => {
+                write!(f, "remove the quota of {subject}")
+            }
+            Step::SetTagQuota(_, quota) => {
+                let size = quota.size.map(|bytes| types::format_size(bytes.get()));
+                let objects = quota.objects.map(|count| format!("{count} objects"));
+                let limits = Vec::from_iter(size.into_iter().chain(objects)).join(" and ");
+                write!(f, "set the quota of {subject} to {limits}")
+            }
             Step::SetPolicy(..) => write!(f, "set {subject}"),
             Step::CreateGroup(_) | Step::User(_, UserStep::Create { .. }) => {
                 write!(f, "create {subject}")

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 
 use admin_types::iam::{SecretKeyCandidate, UserInfo};
 use admin_types::routes::{
-    CheckSecretKeys, ExportSettings, GetGroup, GetQuota, ListGroups, ListPolicies, ListUsers,
-    ValidateSettings,
+    CheckSecretKeys, ExportSettings, GetGroup, GetQuota, ListGroups, ListPolicies, ListTagQuotas,
+    ListUsers, ValidateSettings,
 };
+use admin_types::tenants::TagQuota;
 use auth::SecretKey;
 use bucket_settings::SettingKind;
 use http::Method;
@@ -28,6 +29,7 @@ pub(crate) struct Current {
     /// The access key that signs the requests.
     pub(crate) caller: String,
     pub(crate) buckets: BTreeMap<String, Bucket>,
+    pub(crate) tag_quotas: BTreeMap<String, TagQuota>,
     pub(crate) policies: BTreeMap<String, Value>,
     pub(crate) users: BTreeMap<String, User>,
     pub(crate) groups: BTreeMap<String, Group>,
@@ -94,6 +96,11 @@ pub(crate) async fn read(client: &S3Client, setup: &Setup) -> Result<Current, cr
         current
             .buckets
             .extend(bucket.map(|bucket| (name.clone(), bucket)));
+    }
+    if !setup.tag_quotas.is_empty() {
+        let all = client.call(ListTagQuotas).await;
+        let all = all.map_err(|error| setup.request_error("list the tag quotas", &error))?;
+        current.tag_quotas = all.into_iter().map(|it| (it.tag, it.quota)).collect();
     }
     if !(setup.users.is_empty() && setup.groups.is_empty() && setup.policies.is_empty()) {
         read_identities(client, &mut current)

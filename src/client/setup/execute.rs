@@ -5,7 +5,7 @@ use admin_types::iam::{AddUserRequest, AddUserScope, UpdateGroupRequest};
 use admin_types::routes::body::Empty;
 use admin_types::routes::parameters::AccountStatus;
 use admin_types::routes::{
-    AddPolicy, AddUser, SetPolicies, SetQuota, SetSettings, SetUserStatus, UpdateGroup,
+    AddPolicy, AddUser, SetPolicies, SetQuota, SetSettings, SetTagQuota, SetUserStatus, UpdateGroup,
 };
 use bucket_settings::Setting;
 use http::Method;
@@ -20,6 +20,10 @@ pub(crate) async fn execute(client: &S3Client, step: &Step) -> Result<(), Error>
     match step {
         Step::Bucket(name, step) => change_bucket(client, name, step).await,
         Step::Settings(values) => change_settings(client, values).await,
+        Step::SetTagQuota(tag, quota) => {
+            let tag = tag.clone();
+            client.call_with(SetTagQuota { tag }, quota).await
+        }
         Step::SetPolicy(name, document) => {
             let request = AddPolicy { name: name.clone() };
             client.call_raw(request, document.to_string().into()).await

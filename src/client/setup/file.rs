@@ -8,9 +8,11 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::io::{self, Read};
+use std::num::NonZeroU64;
 use std::path::Path;
 
 use admin_types::iam::{ACCESS_KEY_LEN_MIN, NAME_LEN_MAX, SECRET_KEY_LEN, is_valid_name};
+use admin_types::tenants::{TagQuota, parse_tag};
 use auth::{AccessKey, Policy, SecretKey};
 use s3_client::AnonymousAccess;
 use s3_types::{TagSet, TagTarget};
@@ -32,6 +34,8 @@ pub(crate) type SettingValues = BTreeMap<(Section, &'static Key), String>;
 #[derive(Default)]
 pub struct Setup {
     pub(crate) buckets: BTreeMap<String, BucketSpec>,
+    /// By `KEY=VALUE`. A quota without limits is removed.
+    pub(crate) tag_quotas: BTreeMap<String, TagQuota>,
     pub(crate) policies: BTreeMap<String, Value>,
     pub(crate) users: BTreeMap<String, UserSpec>,
     pub(crate) groups: BTreeMap<String, GroupSpec>,
@@ -220,9 +224,17 @@ fn parse(mut document: Value, mut resolver: Resolver<'_>) -> Result<Setup, Strin
         _ => {}
     }
     let mut root = Field::root(&mut document);
-    root.allow_only(&["buckets", "policies", "users", "groups", "settings"])?;
+    root.allow_only(&[
+        "buckets",
+        "tagQuotas",
+        "policies",
+        "users",
+        "groups",
+        "settings",
+    ])?;
     let mut setup = Setup {
         buckets: parse_section(&mut root, "buckets", parse_bucket)?,
+        tag_quotas: parse_section(&mut root, "tagQuotas", parse_tag_quota)?,
         policies: parse_section(&mut root, "policies", parse_policy)?,
         users: parse_section(&mut root, "users", |user| parse_user(user, &mut resolver))?,
         groups: parse_section(&mut root, "groups", parse_group)?,
@@ -303,13 +315,34 @@ fn parse_bucket(entry: &mut Field<'_>) -> Result<(String, BucketSpec), String> {
         versioning: versioning.or(object_lock.filter(|is_locked| *is_locked)),
         object_lock,
         policy: policy.or(anonymous),
-        quota: entry.optional("quota", |field| {
-            let size = types::parse_size(&field.text()?);
-            size.ok_or_else(|| field.error("expected a size such as 10GiB"))
-        })?,
+        quota: entry.optional("quota", parse_size)?,
         tags: entry.optional("tags", parse_tags)?,
     };
     Ok((name.to_string(), bucket))
+}
+
+fn parse_size(field: Field<'_>) -> Result<u64, String> {
+    let size = types::parse_size(&field.text()?);
+    size.ok_or_else(|| field.error("expected a size such as 10GiB"))
+}
+
+fn parse_tag_quota(entry: &mut Field<'_>) -> Result<(String, TagQuota), String> {
+    entry.allow_only(&["tag", "size", "objects"])?;
+    let tag = entry.required("tag", |field| {
+        let tag = field.text()?;
+        parse_tag(&tag).map_err(|reason| field.error(reason))?;
+        Ok(tag)
+    })?;
+    let size = entry.optional("size", parse_size)?;
+    let objects = entry.optional("objects", |field| {
+        let count = field.text()?.parse();
+        count.map_err(|_| field.error("expected a whole number"))
+    })?;
+    if size.is_none() && objects.is_none() {
+        return Err(entry.error("expected `size` or `objects`; 0 removes the quota"));
+    }
+    let [size, objects] = [size, objects].map(|limit| limit.and_then(NonZeroU64::new));
+    Ok((tag, TagQuota { size, objects }))
 }
 
 fn parse_anonymous(field: &Field<'_>, bucket: &BucketName) -> Result<Value, String> {

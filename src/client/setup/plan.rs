@@ -22,6 +22,11 @@ pub(crate) fn plan(setup: &Setup, current: &Current) -> Result<Vec<Change>, Stri
             .map_err(|conflict| format!("bucket `{name}` {conflict}"))?;
         steps.extend(changes.map(|step| Step::Bucket(name.clone(), step)));
     }
+    for (tag, quota) in &setup.tag_quotas {
+        if current.tag_quotas.get(tag).copied().unwrap_or_default() != *quota {
+            steps.push(Step::SetTagQuota(tag.clone(), *quota));
+        }
+    }
     for (name, document) in &setup.policies {
         if current.policies.get(name) != Some(document) {
             steps.push(Step::SetPolicy(name.clone(), document.clone()));
@@ -112,7 +117,7 @@ pub(crate) fn revocations(setup: &Setup, current: &Current) -> Vec<Change> {
         Step::Bucket(name, BucketStep::SetPolicy(new)) => {
             narrows(new, current.buckets.get(name).map(|bucket| &bucket.policy))
         }
-        Step::User(..) | Step::Bucket(..) | Step::CreateGroup(_) => false,
+        Step::User(..) | Step::Bucket(..) | Step::SetTagQuota(..) | Step::CreateGroup(_) => false,
     });
     steps.into_iter().map(Change).collect()
 }

@@ -28,6 +28,7 @@ mod secret;
 mod tenants;
 mod trace;
 mod update;
+mod usage;
 mod users;
 
 use admin_types::routes::parameters::SessionRealm;
@@ -73,6 +74,9 @@ pub(crate) enum AdminCommand {
     Limit(tenants::LimitCommand),
     /// Show the busiest users or buckets.
     Top(tenants::TopArgs),
+    /// Report stored data, requests and traffic of the last 13 months.
+    #[command(subcommand)]
+    Usage(usage::UsageCommand),
     /// Manage the root credential.
     #[command(subcommand)]
     Root(root::RootCommand),
@@ -169,6 +173,7 @@ impl AdminCommand {
             Self::Jobs(command) => command.run(session).boxed_local().await,
             Self::Limit(command) => command.run(session).boxed_local().await,
             Self::Top(command) => command.run(session).boxed_local().await,
+            Self::Usage(command) => command.run(session).boxed_local().await,
             Self::Root(subcommand) => subcommand.run(session).boxed_local().await,
             Self::NodeCa(command) => command.run(session).boxed_local().await,
             Self::Secret(command) => command.run(session).boxed_local().await,

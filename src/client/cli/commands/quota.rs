@@ -1,52 +1,84 @@
-//! `quota` and the legacy `admin bucket quota`: manage the size and object limits of buckets.
+//! `quota` and the legacy `admin bucket quota`: manage the size and object limits of buckets, and
+//! those that the buckets with one tag share.
+
+use std::num::NonZeroU64;
+use std::sync::Arc;
 
 use admin_types::buckets::BucketQuota;
-use admin_types::routes::{GetQuota, SetQuota};
+use admin_types::routes::{GetQuota, GetTagQuota, ListTagQuotas, SetQuota, SetTagQuota};
+use admin_types::tenants::{TagQuota, TagQuotaStatus};
 use clap::{Args, Subcommand};
+use s3_client::S3Client;
 use serde_json::json;
 
 use crate::commands::find::parse_size;
 use crate::error::Error;
-use crate::output::format_size;
+use crate::output::{Output, format_size, format_table};
 use crate::session::Session;
 
 /// Subcommands of `quota`.
 #[derive(Subcommand)]
 pub(crate) enum QuotaCommand {
-    /// Set a bucket's hard quota. A limit that is omitted stays, and 0 removes it.
+    /// Set the hard quota of a bucket or tag. A limit that is omitted stays, and 0 removes it.
     Set {
-        /// ALIAS/BUCKET.
+        /// ALIAS/BUCKET, or ALIAS with --tag.
         path: String,
-        /// Maximum bucket size, such as 10GiB.
+        /// Select the quota that all buckets with this tag share.
+        #[arg(long, value_name = "KEY=VALUE", value_parser = parse_tag)]
+        tag: Option<String>,
+        /// Maximum size, such as 10GiB.
         #[arg(long, value_name = "SIZE", value_parser = parse_size, required_unless_present = "objects")]
         size: Option<u64>,
         /// Maximum number of versions, delete markers and open uploads.
         #[arg(long, value_name = "COUNT")]
         objects: Option<u64>,
     },
-    /// Show a bucket's quota and how much of it is used.
+    /// Show the quota of a bucket or tag, and how much of it is used.
     Info {
-        /// ALIAS/BUCKET.
+        /// ALIAS/BUCKET, or ALIAS with --tag.
         path: String,
+        /// Select the quota that all buckets with this tag share.
+        #[arg(long, value_name = "KEY=VALUE", value_parser = parse_tag)]
+        tag: Option<String>,
     },
-    /// Remove a bucket's quota.
+    /// Remove the quota of a bucket or tag.
     Clear {
-        /// ALIAS/BUCKET.
+        /// ALIAS/BUCKET, or ALIAS with --tag.
         path: String,
+        /// Select the quota that all buckets with this tag share.
+        #[arg(long, value_name = "KEY=VALUE", value_parser = parse_tag)]
+        tag: Option<String>,
     },
+    /// List the quotas of tags, and how much of each is used.
+    #[command(alias = "list")]
+    Ls {
+        /// Server alias.
+        alias: String,
+    },
+}
+
+/// Checks a bucket tag that is given as `KEY=VALUE`.
+pub(crate) fn parse_tag(text: &str) -> Result<String, String> {
+    admin_types::tenants::parse_tag(text).map(|_| text.to_owned())
 }
 
 impl QuotaCommand {
     pub(crate) async fn run(self, session: &Session) -> Result<(), Error> {
-        let (path, op, size, objects) = match self {
+        let (path, tag, op, size, objects) = match self {
             Self::Set {
                 path,
+                tag,
                 size,
                 objects,
-            } => (path, "set", size, objects),
-            Self::Info { path } => (path, "info", None, None),
-            Self::Clear { path } => (path, "clear", Some(0), Some(0)),
+            } => (path, tag, "set", size, objects),
+            Self::Info { path, tag } => (path, tag, "info", None, None),
+            Self::Clear { path, tag } => (path, tag, "clear", Some(0), Some(0)),
+            Self::Ls { alias } => return list_tags(&*connect(&alias, session)?, session).await,
         };
+        if let Some(tag) = tag {
+            let client = connect(&path, session)?;
+            return run_for_tag(tag, op, [size, objects], &client, session).await;
+        }
         let (client, target) = session.resolve_bucket(&path)?;
         let get = |with_usage| {
             let bucket = target.bucket.clone();
@@ -82,6 +114,93 @@ impl QuotaCommand {
         });
         session.output.print(record, describe(&path, &quota))
     }
+}
+
+/// Returns the client of an alias that names no bucket.
+fn connect(alias: &str, session: &Session) -> Result<Arc<S3Client>, Error> {
+    let remote = session.parse_remote(alias)?;
+    if !remote.bucket.is_empty() {
+        let message = "the quota of a tag spans buckets; give only the alias";
+        return Err(Error::Usage(message.to_owned()));
+    }
+    session.client(&remote.alias)
+}
+
+/// Changes the size and object limits that are given, and prints the result.
+async fn run_for_tag(
+    tag: String,
+    op: &str,
+    [size, objects]: [Option<u64>; 2],
+    client: &S3Client,
+    session: &Session,
+) -> Result<(), Error> {
+    if op != "info" {
+        let current = client.call(GetTagQuota { tag: tag.clone() }).await?;
+        let quota = TagQuota {
+            size: size.map_or(current.size, NonZeroU64::new),
+            objects: objects.map_or(current.objects, NonZeroU64::new),
+        };
+        client
+            .call_with(SetTagQuota { tag: tag.clone() }, &quota)
+            .await?;
+    }
+    let all = client.call(ListTagQuotas).await?;
+    let status = all.into_iter().find(|status| status.tag == tag);
+    let TagQuotaStatus {
+        quota,
+        buckets,
+        used,
+        ..
+    } = status.unwrap_or_default();
+    if !quota.is_unlimited() && buckets == 0 {
+        Output::print_warning(&session.program, "no bucket has this tag yet");
+    }
+    let limits = BucketQuota {
+        objects: Some(quota.objects.map_or(0, u64::from)),
+        used,
+        ..BucketQuota::new(quota.size.map(u64::from))
+    };
+    let record = json!({
+        "op": op,
+        "tag": tag,
+        "quota": limits.size,
+        "type": "hard",
+        "objects": limits.objects,
+        "buckets": buckets,
+        "used": used,
+    });
+    session
+        .output
+        .print(record, format!("The tag {}", describe(&tag, &limits)))
+}
+
+async fn list_tags(client: &S3Client, session: &Session) -> Result<(), Error> {
+    let all = client.call(ListTagQuotas).await?;
+    let cell = |text: Option<String>| text.unwrap_or_else(|| "-".to_owned());
+    let rows = all.iter().map(|status| {
+        [
+            status.tag.clone(),
+            status.buckets.to_string(),
+            cell(status.used.map(|used| format_size(used.size))),
+            cell(status.quota.size.map(|size| format_size(size.get()))),
+            cell(status.used.map(|used| used.objects.to_string())),
+            cell(status.quota.objects.map(|count| count.to_string())),
+        ]
+    });
+    let heading = [
+        "TAG",
+        "BUCKETS",
+        "SIZE",
+        "SIZE LIMIT",
+        "OBJECTS",
+        "OBJECT LIMIT",
+    ];
+    let text = if all.is_empty() {
+        "No tag has a quota.".to_owned()
+    } else {
+        format_table(heading, rows.collect())
+    };
+    session.output.print(json!({ "quotas": all }), text)
 }
 
 fn describe(path: &str, quota: &BucketQuota) -> String {
@@ -135,11 +254,12 @@ impl LegacyBucketCommand {
         let command = match hard {
             Some(size) => QuotaCommand::Set {
                 path,
+                tag: None,
                 size: Some(size),
                 objects: None,
             },
-            None if clear => QuotaCommand::Clear { path },
-            None => QuotaCommand::Info { path },
+            None if clear => QuotaCommand::Clear { path, tag: None },
+            None => QuotaCommand::Info { path, tag: None },
         };
         command.run(session).await
     }

@@ -143,7 +143,9 @@ impl Model {
             Step::SetGroupPolicies(name, names) => {
                 rules.groups.get_mut(name)?.policies.clone_from(names);
             }
-            Step::Bucket(..) | Step::User(..) | Step::Settings(_) => return Some(Effect::Nothing),
+            Step::Bucket(..) | Step::SetTagQuota(..) | Step::User(..) | Step::Settings(_) => {
+                return Some(Effect::Nothing);
+            }
         }
         Some(Effect::Rules(rules))
     }

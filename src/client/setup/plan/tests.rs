@@ -59,6 +59,13 @@ fn omitted_fields_are_left_alone() {
 }
 
 #[test]
+fn tag_quota_is_set_only_if_it_differs() {
+    let text = "tagQuotas: [{tag: team=web, size: 1KiB, objects: 2}, {tag: team=old, size: 0}]";
+    let expected = ["set the quota of tag `team=web` to 1KiB and 2 objects"];
+    assert_eq!(describe(text, &Current::default()).unwrap(), expected);
+}
+
+#[test]
 fn deny_is_attached_first_and_detached_last() {
     let text = "groups: [{name: all, members: [ann]}, {name: deny, members: [ann]}]";
     let expected = [
