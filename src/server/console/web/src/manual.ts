@@ -6,6 +6,7 @@ const HELP_PAGES = new Map([
   ["objects", "getting-started/console.md#find-objects"],
   ["transfers", "getting-started/console.md#upload-and-download"],
   ["links", "use/sharing.md"],
+  ["usage", "monitor/usage.md"],
   ["account", "security/users-and-policies.md"],
   ["bucket", "use/objects.md#store-objects"],
   ["bucket/access", "use/sharing.md#make-a-bucket-public"],

@@ -2,6 +2,7 @@
 import {
   Activity,
   ArrowUpDown,
+  ChartColumn,
   Database,
   KeyRound,
   Link,
@@ -209,6 +210,7 @@ const DESTINATIONS: Destination[] = [
   { label: "Buckets", path: "", icon: Database, includes: ["objects", "bucket"] },
   { label: "Transfers", path: "transfers", icon: ArrowUpDown },
   { label: "Share links", path: "links", icon: Link },
+  { label: "Usage", path: "usage", icon: ChartColumn },
   { label: "Identity", path: "identity", icon: Users },
   { label: "Cluster", path: "cluster", icon: Server },
   { label: "Activity", path: "activity", icon: Activity },

@@ -39,6 +39,7 @@ const SCREENS = new Map<string, ComponentType>([
   ["transfers", lazy(() => import("../screens/transfers"))],
   ["links", Links],
   ["bucket", lazy(() => import("../screens/bucket"))],
+  ["usage", lazy(() => import("../screens/usage"))],
   ["identity", lazy(() => import("../screens/identity"))],
   ["account", lazy(() => import("../screens/account"))],
   ["cluster", lazy(() => import("../screens/cluster"))],

@@ -37,9 +37,12 @@ function tracePaths(values: (number | null)[], maximum: number) {
 export function Chart({
   spec: { title, format, lines },
   history,
+  isDaily,
 }: {
   spec: ChartSpec;
-  history: MetricsHistory;
+  history: Pick<MetricsHistory, "times" | "series">;
+  /** Whether the times are the starts of days in UTC. */
+  isDaily?: boolean;
 }) {
   const [cursor, setCursor] = useState<number | undefined>(undefined);
   const last = history.times.length - 1;
@@ -51,7 +54,10 @@ export function Chart({
   const peak = Math.max(0, ...series.flatMap(({ values }) => values.map(Number)));
   const maximum = axisMaximum(peak, format === formatBytes);
   const timeAt = (index: number, timeStyle: "short" | "medium") =>
-    new Date(history.times[index]! * 1000).toLocaleTimeString(undefined, { timeStyle });
+    new Date(history.times[index]! * 1000).toLocaleString(
+      undefined,
+      isDaily ? { dateStyle: "medium", timeZone: "UTC" } : { timeStyle },
+    );
   const moveCursor = (event: PointerEvent) => {
     const { left, width } = (event.currentTarget as Element).getBoundingClientRect();
     setCursor(Math.round(last * Math.min(1, Math.max(0, (event.clientX - left) / width))));
