@@ -174,6 +174,8 @@ def call_bucket_routes(call, bucket, remote):
     assert call("POST", f"replication/diff?bucket={bucket}&verbose=true")
     call("PUT", f"set-bucket-quota?bucket={bucket}", {"size": 1 << 30, "objects": 100, "quotatype": "hard"})
     call("GET", f"get-bucket-quota?bucket={bucket}&usage=true")
+    call("PUT", "tag-quota?tag=team%3Dweb", {"size": 1 << 30})
+    call("GET", "tag-quota?tag=team%3Dweb")
     call("PUT", f"rate-limits?bucket={bucket}", {"requests": 1000})
     call("GET", f"rate-limit?bucket={bucket}")
     call("PUT", "import-bucket-metadata", call("GET", "export-bucket-metadata"))
