@@ -6,9 +6,11 @@ use metrics_page::{Labels, Page, Scope, labels};
 use node_drives::drive_handle::{DriveHandle, is_online};
 use node_drives::sharing::{SpaceShare, space_shares};
 use node_drives::status::drive_report;
+use node_drives::topology::Topology;
 use types::DriveNumber;
 
 use crate::local_node::LocalNode;
+use crate::node_admin_client::NodeAdminClient;
 
 /// One drive at one moment. The capacity of an offline drive is unknown, and given as zero.
 #[derive(Default)]
@@ -51,16 +53,17 @@ impl DriveReading {
     }
 }
 
+/// Returns the current state of the local drives, and the gossiped state of those of live peers.
+pub(crate) fn all_drives(topology: &Topology, client: &NodeAdminClient) -> Vec<NodeDriveStatus> {
+    let remote = client.live_peers().flat_map(|member| member.status.drives);
+    let local = topology.local_handles().map(|handle| drive_report(handle));
+    local.chain(remote).collect()
+}
+
 impl LocalNode {
     /// Returns the drive reports of all live nodes.
     pub fn drive_reports(&self) -> Vec<NodeDriveStatus> {
-        let peers = self.admin_client.live_peers();
-        let remote = peers.flat_map(|member| member.status.drives);
-        let local = self
-            .topology
-            .local_handles()
-            .map(|handle| drive_report(handle));
-        local.chain(remote).collect()
+        all_drives(&self.topology, &self.admin_client)
     }
 
     /// Reads the drives of all nodes. Omits drained ones, so that unplugging them raises no alert.
