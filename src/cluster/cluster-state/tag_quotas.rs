@@ -165,7 +165,9 @@ mod tests {
         for (id, creator, expected) in [(1, "ann", "team=web"), (2, "", "")] {
             let epoch = types::Epoch::new(0, 10);
             state.close_bucket(epoch, "abc", id).unwrap();
-            state.finish_bucket_deletion("abc", id, true, 10).unwrap();
+            state
+                .finish_bucket_deletion("abc", id, true, epoch)
+                .unwrap();
             apply_as(&mut state, creator, create(id + 1)).unwrap();
             assert_eq!(state.buckets["abc"].tags, pairs(expected));
         }
