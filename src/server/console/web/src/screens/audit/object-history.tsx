@@ -21,6 +21,19 @@ function isVersion({ operation, error, versionId }: AuditRecord): boolean {
   return NEW_CONTENT.includes(operation) && !error && !["", "null"].includes(versionId);
 }
 
+/** Returns whether a record may have changed which version is the current one. */
+function isChange(record: AuditRecord): boolean {
+  return isVersion(record) || record.deleteMarker;
+}
+
+/** Returns whether a record is that of a version that is neither current nor removed. */
+function isRestorable(record: AuditRecord, records: AuditRecord[]): boolean {
+  const isRemoved = records.some(
+    ({ kind, error, versionId }) => kind === "delete" && !error && versionId === record.versionId,
+  );
+  return isVersion(record) && !isRemoved && record !== records.find(isChange);
+}
+
 export function ObjectHistory({ object }: { object: ObjectRef }) {
   const { bucket, key } = object;
   const query = useQuery(
@@ -42,7 +55,7 @@ export function ObjectHistory({ object }: { object: ObjectRef }) {
     preview(`Undo the last change of ${displayName(key)}`, "Undo", { type: "undo", last: 1 });
   const restore = ({ time }: AuditRecord) =>
     preview(
-      `Restore ${displayName(key)} to ${formatDate(time)}`,
+      `Restore ${displayName(key)} to ${formatDate(time, { exact: true })}`,
       "Restore",
       { type: "restore", timeMs: Date.parse(time), keepNew: false },
       `--to=${time}`,
@@ -52,11 +65,7 @@ export function ObjectHistory({ object }: { object: ObjectRef }) {
       {({ records, nextMarker, coverage }) => (
         <>
           <div class="row">
-            <Button
-              icon={Undo2}
-              hidden={!mayRestore || !records.some((it) => it.deleteMarker || isVersion(it))}
-              onClick={undo}
-            >
+            <Button icon={Undo2} hidden={!mayRestore || !records.some(isChange)} onClick={undo}>
               Undo last change
             </Button>
             <a href={href("activity/audit", { bucket, key })}>Search all records</a>
@@ -65,7 +74,7 @@ export function ObjectHistory({ object }: { object: ObjectRef }) {
             <Empty icon={History} title={nextMarker ? "No recent change" : "No recorded change"} />
           ) : (
             <ol class="audit-entries" aria-label="History">
-              {records.map((record, index) => (
+              {records.map((record) => (
                 <li key={record.id} class="row">
                   <div class="grow audit-text">
                     <strong>{visible(record.operation)}</strong> <Result record={record} />
@@ -79,7 +88,7 @@ export function ObjectHistory({ object }: { object: ObjectRef }) {
                   <ExplainButton record={record} />
                   <Button
                     variant="ghost"
-                    hidden={!mayRestore || index === 0 || !isVersion(record)}
+                    hidden={!mayRestore || !isRestorable(record, records)}
                     onClick={() => restore(record)}
                   >
                     Restore
