@@ -1,5 +1,6 @@
 """The audit history and the trace in the browser."""
 
+import datetime
 import re
 
 from playwright.sync_api import expect
@@ -7,6 +8,7 @@ from playwright.sync_api import expect
 from harness import SECRET, USER, assert_error, wait_until
 from harness.audit import find
 from harness.iam import new_user
+from harness.s3 import versioned_bucket
 from harness.sts import assume
 
 
@@ -42,6 +44,32 @@ def test_search_leads_to_the_history_of_an_object_and_its_undo(server, console):
     assert s3.get_object(**target)["Body"].read() == b"first"
     restores = find(server, 2, bucket=bucket, key=target["Key"], user=USER)
     assert [record["via"] for record in restores] == ["job", "job"]
+
+
+def test_period_includes_the_second_that_a_record_shows(server, console):
+    bucket = server.bucket()
+    server.client().put_object(Bucket=bucket, Key="timed")
+    [record] = find(server, 1, bucket=bucket, key="timed")
+    shown = datetime.datetime.fromisoformat(record["time"]).astimezone().strftime("%Y-%m-%dT%H:%M:%S")
+    console.goto(f"/activity/audit?bucket={bucket}")
+    for label in "From", "Until":
+        console.fill(label, shown.removesuffix(":00"))
+    console.click("Search")
+    expect(console.page).to_have_url(re.compile("until="))
+    console.page.reload()
+    expect(console.row("PutObject")).to_contain_text("timed")
+
+
+def test_history_offers_no_restore_of_the_current_or_a_removed_version(server, console):
+    s3 = server.client()
+    target = {"Bucket": versioned_bucket(server, s3), "Key": "k"}
+    versions = [s3.put_object(**target)["VersionId"] for _ in range(3)]
+    s3.delete_object(**target, VersionId=versions[1])
+    find(server, 4, bucket=target["Bucket"], key="k")
+    console.goto(f"/objects?bucket={target['Bucket']}&key=k&tab=history")
+    history = console.page.get_by_role("list", name="History").get_by_role("listitem")
+    expect(history.last.get_by_role("button", name="Restore")).to_be_visible()
+    expect(history.get_by_role("button", name="Restore")).to_have_count(1)
 
 
 def test_denial_leads_to_explain_and_the_chain_verifies(server, console):

@@ -40,6 +40,11 @@ export function formatAmount(bytes: number, unit: number): string {
   return String(bytes / unit);
 }
 
+/** Returns the bytes in a field of `formatAmount`. Unedited text gives the exact `stored` value. */
+export function parseAmount(text: string, unit: number, stored?: number | null): number {
+  return stored && text === formatAmount(stored, unit) ? stored : Math.ceil(Number(text) * unit);
+}
+
 export function formatCount(count: number): string {
   return count.toLocaleString();
 }
@@ -48,6 +53,12 @@ export function formatCount(count: number): string {
 export function formatDate(value: Date | string | number, { exact = false } = {}): string {
   const date = new Date(value);
   return Number.isNaN(date.getTime()) ? "" : (exact ? EXACT_DATE_FORMAT : DATE_FORMAT).format(date);
+}
+
+/** Formats a time as the value of a `datetime-local` field. Empty if it is invalid. */
+export function formatTimeField(time = ""): string {
+  const local = Date.parse(time) - new Date(time).getTimezoneOffset() * 60_000;
+  return Number.isNaN(local) ? "" : new Date(local).toISOString().slice(0, 19);
 }
 
 /**
@@ -80,6 +91,16 @@ export function visible(name: string): string {
     INVISIBLE_CHARACTERS,
     (character) => `\\u${character.charCodeAt(0).toString(16).padStart(4, "0")}`,
   );
+}
+
+/** Names the user behind a credential, or else the access key that a request only claimed. */
+export function formatCaller(caller: {
+  user?: string;
+  login?: string;
+  accessKey?: string;
+}): string {
+  const { user, login, accessKey } = caller;
+  return visible(login || user || (accessKey ? `Unauthenticated, as ${accessKey}` : ""));
 }
 
 /** Quotes a word for bash or zsh. Control characters never reach the terminal unescaped. */

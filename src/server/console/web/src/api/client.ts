@@ -169,6 +169,17 @@ export async function adminStream<M extends keyof Routes, P extends AdminPath<M>
   }
 }
 
+/** Returns all JSON lines of a response that ends by itself. */
+export async function adminLines<M extends keyof Routes, P extends AdminPath<M>>(
+  method: M,
+  path: P,
+  options: AdminOptions<M, P>,
+): Promise<AdminResponse<M, P>[]> {
+  const items: AdminResponse<M, P>[] = [];
+  await adminStream(method, path, options, (item) => items.push(item));
+  return items;
+}
+
 export interface S3Request extends Omit<RequestOptions, "json"> {
   bucket?: string;
   key?: string;

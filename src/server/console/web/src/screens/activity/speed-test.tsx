@@ -1,5 +1,5 @@
 import { useEffect, useState } from "preact/hooks";
-import { type AdminResponse, adminStream } from "../../api/client";
+import { type AdminResponse, adminLines } from "../../api/client";
 import { ALIAS, command, formatBytes } from "../../format";
 import { Button, Form, Select, Status, Table, TextField, toast } from "../../ui";
 import { useFields } from "../common/fields";
@@ -82,18 +82,13 @@ export function SpeedTest() {
         ? { filesize: size }
         : { duration };
   const run = async () => {
-    const results: Measurement[] = [];
     setRows([]);
     const controller = new AbortController();
     setRunning(controller);
     try {
-      await adminStream(
-        "POST",
-        `speedtest/${kind}` as TestPath,
-        { query, signal: controller.signal },
-        (line) => results.push(...toMeasurements(line)),
-      );
-      setRows(results);
+      const path = `speedtest/${kind}` as TestPath;
+      const lines = await adminLines("POST", path, { query, signal: controller.signal });
+      setRows(lines.flatMap((line) => toMeasurements(line)));
     } catch (error) {
       if (!controller.signal.aborted) throw error;
       toast("Speed test stopped");

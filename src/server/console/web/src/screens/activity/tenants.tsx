@@ -3,7 +3,15 @@ import { useState } from "preact/hooks";
 import { ABSENT, describeFields, editFields, type Guard, type Stored } from "../../api/change";
 import { admin, adminStored } from "../../api/client";
 import type { Activity, RateLimit, Scope } from "../../api/schema";
-import { ALIAS, command, formatAmount, formatBytes, formatCount, visible } from "../../format";
+import {
+  ALIAS,
+  command,
+  formatAmount,
+  formatBytes,
+  formatCount,
+  parseAmount,
+  visible,
+} from "../../format";
 import { may } from "../../session";
 import {
   Async,
@@ -232,21 +240,17 @@ interface LimitProps {
 }
 
 function LimitDialog({ entry, shown = { value: NO_LIMIT }, listed }: LimitProps) {
-  const storedBandwidth = entry?.limit.bandwidth ?? null;
-  const mebibytes = storedBandwidth ? formatAmount(storedBandwidth, MIB) : "";
+  const storedBandwidth = entry?.limit.bandwidth;
   const [fields, bind] = useFields({
     scope: entry?.scope ?? "user",
     name: entry?.name ?? "",
     requests: String(entry?.limit.requests ?? ""),
-    mebibytes,
+    mebibytes: storedBandwidth ? formatAmount(storedBandwidth, MIB) : "",
   });
   const { scope, name } = fields;
   const limit: RateLimit = {
     requests: Number(fields.requests) || null,
-    bandwidth:
-      fields.mebibytes === mebibytes
-        ? storedBandwidth
-        : Math.ceil(Number(fields.mebibytes) * MIB) || null,
+    bandwidth: parseAmount(fields.mebibytes, MIB, storedBandwidth) || null,
   };
   const flags = Object.entries(limit).flatMap(([key, value]) =>
     value ? [`--${key}`, String(value)] : [],

@@ -1,7 +1,7 @@
 import { Info, Radio } from "lucide-preact";
 import { useState } from "preact/hooks";
 import type { TraceEntry } from "../../api/schema";
-import { visible } from "../../format";
+import { formatCaller, visible } from "../../format";
 import {
   Checkbox,
   CodeBlock,
@@ -27,12 +27,6 @@ function describeGap(from: Date, to: Date): TraceEntry {
   const error = `Not traced from ${period}: the page was hidden, paused or disconnected.`;
   const time = from.toISOString();
   return { type: 0, nodename: "", funcname: GAP, time, path: "", dur: 0, error };
-}
-
-/** Returns the user behind the credential, or else the access key that the request claimed. */
-function describeCaller({ custom }: TraceEntry): string {
-  const claimed = custom?.accessKey ? `Unauthenticated, as ${custom.accessKey}` : "";
-  return custom?.login || custom?.user || claimed;
 }
 
 export function Trace() {
@@ -95,7 +89,7 @@ export function Trace() {
           },
           {
             header: "User",
-            cell: (entry) => visible(describeCaller(entry)),
+            cell: (entry) => formatCaller(entry.custom ?? {}),
             optional: true,
           },
           { header: "Node", cell: (entry) => entry.nodename, optional: true },

@@ -1,7 +1,7 @@
 /** The parts of an audit record that the search and an object's history share. */
 import { Info, ShieldQuestion } from "lucide-preact";
 import type { AuditCoverage, AuditRecord } from "../../api/schema";
-import { formatBytes, formatDate, plural, visible } from "../../format";
+import { formatBytes, formatCaller, formatDate, plural, visible } from "../../format";
 import { href } from "../../router";
 import { Button, Dialog, Facts, IconButton, Notice, Status, Time, openDialog } from "../../ui";
 import "./audit.css";
@@ -9,10 +9,10 @@ import "./audit.css";
 /** The number of entries that a notice lists. */
 const LISTED_MAX = 5;
 
-export function describeCaller({ user, login, accessKey, via, statusCode }: AuditRecord): string {
-  const claimed = accessKey ? `Unauthenticated, as ${accessKey}` : "Anonymous";
+export function describeCaller(record: AuditRecord): string {
+  const { user, via, statusCode } = record;
   if (!user && !statusCode) return via === "lifecycle" ? "Lifecycle rule" : "Cluster";
-  return visible(`${login || user || claimed}${via && ` (${via})`}`);
+  return `${formatCaller(record) || "Anonymous"}${via && ` (${via})`}`;
 }
 
 export function Result({ record }: { record: AuditRecord }) {
@@ -45,7 +45,7 @@ export function DetailsButton({ record }: { record: AuditRecord }) {
         <Facts
           items={[
             ["Time", record.time],
-            ["Result", <Result record={record} />],
+            ["Result", <Result key="result" record={record} />],
             ["Error", visible(record.error)],
             ["User", visible(record.user)],
             ["Login name", visible(record.login)],
@@ -70,8 +70,10 @@ export function DetailsButton({ record }: { record: AuditRecord }) {
 function Lines({ lines }: { lines: string[] }) {
   return (
     <>
-      {lines.slice(0, LISTED_MAX).map((line) => (
-        <div class="audit-text">{visible(line)}</div>
+      {lines.slice(0, LISTED_MAX).map((line, index) => (
+        <div key={index} class="audit-text">
+          {visible(line)}
+        </div>
       ))}
       {lines.length > LISTED_MAX && `And ${plural(lines.length - LISTED_MAX, "other")}.`}
     </>

@@ -1,8 +1,17 @@
 /** Searches the audit history. The filters and the page are in the URL. */
 import { History, ShieldCheck } from "lucide-preact";
-import { admin, adminStream } from "../../api/client";
+import { admin, adminLines } from "../../api/client";
 import type { AuditPage, AuditRecord, AuditVerification } from "../../api/schema";
-import { ALIAS, command, formatBytes, formatCount, formatDuration, visible } from "../../format";
+import {
+  ALIAS,
+  command,
+  formatBytes,
+  formatCount,
+  formatDuration,
+  formatTimeField,
+  parseShownTime,
+  visible,
+} from "../../format";
 import { href, navigate, route } from "../../router";
 import {
   Async,
@@ -45,15 +54,8 @@ const KINDS = [
 
 const searchHref = (query: typeof route.value.query) => href("activity/audit", query);
 
-/** Converts a time to the value of a `datetime-local` field. */
-function toLocal(time = ""): string {
-  const ms = Date.parse(time);
-  if (Number.isNaN(ms)) return "";
-  return new Date(ms - new Date(ms).getTimezoneOffset() * 60_000).toISOString().slice(0, 19);
-}
-
-function toUtc(local: string): string | undefined {
-  return local ? new Date(local).toISOString() : undefined;
+function toUtc(millis: number): string | undefined {
+  return Number.isNaN(millis) ? undefined : new Date(millis).toISOString();
 }
 
 export function AuditSearch() {
@@ -101,8 +103,8 @@ function Filters() {
     address: initial.address ?? "",
     request: initial.request ?? "",
     kind: initial.kind ?? "",
-    since: toLocal(initial.since),
-    until: toLocal(initial.until),
+    since: formatTimeField(initial.since),
+    until: formatTimeField(initial.until),
   });
   const filters = {
     bucket: fields.bucket.trim() || undefined,
@@ -111,8 +113,8 @@ function Filters() {
     address: fields.address.trim() || undefined,
     request: fields.request.trim() || undefined,
     kind: fields.kind || undefined,
-    since: toUtc(fields.since),
-    until: toUtc(fields.until),
+    since: toUtc(Date.parse(fields.since)),
+    until: toUtc(parseShownTime(fields.until)),
   };
   const line = command(
     "admin",
@@ -148,12 +150,7 @@ function Filters() {
           <BucketField {...bind("bucket")} />
           <TextField label="Key or prefix" {...bind("key")} />
           <TextField label="User or access key" {...bind("user")} />
-          <Select
-            label="Kind"
-            options={KINDS}
-            value={fields.kind}
-            onChange={(kind) => bind("kind").onChange?.(kind)}
-          />
+          <Select label="Kind" options={KINDS} {...bind("kind")} />
           <TextField label="Request ID" {...bind("request")} />
           <TextField label="Client address" {...bind("address")} />
           <TextField label="From" type="datetime-local" step={1} {...bind("since")} />
@@ -162,7 +159,7 @@ function Filters() {
         <Checkbox
           label="Match the whole key"
           checked={Boolean(fields.match)}
-          onChange={(isExact) => bind("match").onChange?.(isExact ? "exact" : "")}
+          onChange={(isExact) => bind("match").onChange(isExact ? "exact" : "")}
         />
       </Form>
     </Card>
@@ -257,10 +254,9 @@ function StorageDialog() {
 }
 
 async function verify(signal: AbortSignal): Promise<AuditVerification> {
-  const results: AuditVerification[] = [];
-  await adminStream("GET", "audit/verify", { signal }, (result) => results.push(result));
-  if (!results[0]) throw new Error("The verification was interrupted.");
-  return results[0];
+  const [result] = await adminLines("GET", "audit/verify", { signal });
+  if (!result) throw new Error("The verification was interrupted.");
+  return result;
 }
 
 function VerifyDialog() {

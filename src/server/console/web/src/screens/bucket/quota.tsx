@@ -1,7 +1,7 @@
 import { useState } from "preact/hooks";
 import { describeFields, editFields, type Guard, mapStored, type Stored } from "../../api/change";
 import { admin, adminStored } from "../../api/client";
-import { ALIAS, command, formatAmount, formatBytes, plural } from "../../format";
+import { ALIAS, command, formatAmount, formatBytes, parseAmount, plural } from "../../format";
 import { may } from "../../session";
 import { Async, Form, Select, TextField, useDraft, useQuery } from "../../ui";
 
@@ -19,9 +19,9 @@ interface Quota {
 
 const bytesPer = (unit: string) => 1024 ** (UNITS.indexOf(unit) + 2);
 
-function toBytes(size: string): number {
-  const [amount, unit = DEFAULT_UNIT] = size.split(" ");
-  return Math.ceil(Number(amount) * bytesPer(unit));
+function toBytes(size: string, stored?: number): number {
+  const [amount = "", unit = DEFAULT_UNIT] = size.split(" ");
+  return parseAmount(amount, bytesPer(unit), stored);
 }
 
 function formatSize(bytes: number): string {
@@ -87,7 +87,7 @@ function QuotaForm({
             query: { bucket },
             headers,
             json: {
-              size: size === formatSize(bytes) ? bytes : toBytes(size),
+              size: toBytes(size, bytes),
               objects: Number(objects),
               quotatype: "hard",
             },

@@ -1,6 +1,6 @@
 /** Replication rules, remote targets and their status. */
 import { type Condition, describeFields, type Guard, mapStored } from "../../api/change";
-import { admin, adminStored, adminStream, s3 } from "../../api/client";
+import { admin, adminStored, adminLines, s3 } from "../../api/client";
 import { ignoreStatus } from "../../api/error";
 import { childText, children, escapeXml, mergeXml, otherChildren, xmlRecord } from "../../api/xml";
 import type { Pair } from "../../api/objects";
@@ -182,12 +182,8 @@ export function retryFailed(bucket: string, target: BucketTarget) {
 }
 
 /** Returns the failed changes of all targets of a bucket. */
-export async function fetchFailures(bucket: string, signal: AbortSignal) {
-  const failures: RecentFailure[] = [];
-  await adminStream("GET", "replication/mrf", { query: { bucket }, signal }, (failure) =>
-    failures.push(failure),
-  );
-  return failures;
+export function fetchFailures(bucket: string, signal: AbortSignal): Promise<RecentFailure[]> {
+  return adminLines("GET", "replication/mrf", { query: { bucket }, signal });
 }
 
 export function startResync(bucket: string, arn: string) {

@@ -81,7 +81,7 @@ export function Space({ bucket }: { bucket: string }) {
     <>
       <div class="intro">
         <Path bucket={bucket} prefix={prefix} />
-        <span class="row small muted" role="status" aria-busy={query.loading}>
+        <output class="row small muted" aria-busy={query.loading}>
           {query.loading ? (
             <>
               <LoaderCircle class="spin" />
@@ -90,7 +90,7 @@ export function Space({ bucket }: { bucket: string }) {
           ) : (
             query.data && `Scanned ${formatDate(query.data.startedMs)}`
           )}
-        </span>
+        </output>
       </div>
       {(query.data || !query.loading) && (
         <Async query={query}>{(report) => <Report bucket={bucket} report={report} />}</Async>

@@ -1,7 +1,7 @@
 /** Restore, undelete, delete, copy, move and rename. This module loads on demand. */
 import { useState } from "preact/hooks";
 import { buildRequests, type Selection } from "../../api/bulk";
-import { command, formatDate, parseShownTime } from "../../format";
+import { command, formatDate, formatTimeField, parseShownTime } from "../../format";
 import { route } from "../../router";
 import { Checkbox, TextField } from "../../ui";
 import { PreviewDialog } from "../bulk/preview-dialog";
@@ -12,10 +12,9 @@ export { DeleteDialog } from "./delete-dialog";
 
 /** Returns a time in Unix ms, which is NaN while it is unset, and the properties of its field. */
 function useTimeField(parse: (text: string) => number, initial = "") {
-  const [state, setState] = useState(() => {
-    const time = Date.parse(initial);
-    const local = new Date(time - new Date(time).getTimezoneOffset() * 60_000);
-    return { time, value: Number.isNaN(time) ? "" : local.toISOString().slice(0, 19) };
+  const [state, setState] = useState({
+    time: Date.parse(initial),
+    value: formatTimeField(initial),
   });
   const onChange = (value: string) => setState({ value, time: parse(value) });
   return [state.time, { type: "datetime-local", step: 1, value: state.value, onChange }] as const;

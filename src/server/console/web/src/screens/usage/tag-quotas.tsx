@@ -2,7 +2,15 @@ import { Pencil, Plus, Tags, Trash2 } from "lucide-preact";
 import { describeFields, editFields, type Guard, type Stored } from "../../api/change";
 import { admin, adminStored } from "../../api/client";
 import type { TagQuota, TagQuotaStatus } from "../../api/schema";
-import { ALIAS, command, formatAmount, formatBytes, formatCount, visible } from "../../format";
+import {
+  ALIAS,
+  command,
+  formatAmount,
+  formatBytes,
+  formatCount,
+  parseAmount,
+  visible,
+} from "../../format";
 import { may } from "../../session";
 import {
   Async,
@@ -123,16 +131,14 @@ function remove({ tag, quota }: TagQuotaStatus) {
 function QuotaDialog(props: { tag?: string; shown?: Stored<TagQuota> }) {
   const { shown = { value: NO_QUOTA } } = props;
   const stored = shown.value;
-  const gibibytes = stored.size ? formatAmount(stored.size, GIB) : "";
   const [fields, bind] = useFields({
     tag: props.tag ?? "",
-    gibibytes,
+    gibibytes: stored.size ? formatAmount(stored.size, GIB) : "",
     objects: String(stored.objects ?? ""),
   });
   const { tag } = fields;
-  const size = Math.ceil(Number(fields.gibibytes) * GIB) || null;
   const quota: TagQuota = {
-    size: fields.gibibytes === gibibytes ? stored.size : size,
+    size: parseAmount(fields.gibibytes, GIB, stored.size) || null,
     objects: Number(fields.objects) || null,
   };
   const flags = (["size", "objects"] as const)
