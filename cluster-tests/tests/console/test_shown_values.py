@@ -88,6 +88,9 @@ def test_folder_of_a_later_page_joins_the_others_at_the_top(server, console):
     console.expect_text("2 folders at the top")
     rows.evaluate("list => list.scrollTo(0, 0)")
     expect(listed_names(console).nth(1)).to_have_text("z")
+    console.page.reload()
+    console.click("Find more folders")
+    expect(listed_names(console).nth(1)).to_have_text("z")
     console.fill("Search by prefix", "z")
     expect_listing(console, "z")
 

@@ -293,6 +293,23 @@ def test_controls_that_cannot_work_are_not_offered(server, console, sign_in):
     expect(user.dialog.get_by_role("checkbox")).to_have_count(0)
 
 
+def test_user_of_one_prefix_is_offered_restore_only_with_versioning(server, sign_in):
+    plain, versioned = (Bucket(server, {"own/k": b""}, versioned=flag) for flag in (False, True))
+    own = {"StringLike": {"s3:prefix": "own/*"}}
+    grants = [
+        statement("Allow", ["s3:ListBucket", "s3:ListBucketVersions"], plain.name, versioned.name, Condition=own),
+        statement("Allow", "s3:*", f"{plain.name}/own/*", f"{versioned.name}/own/*"),
+    ]
+    console = sign_in(new_user(server, new_policy(server, *grants))[0])
+    for bucket, count in (plain, 0), (versioned, 1):
+        with console.page.expect_response("**/bulk-jobs/preview*"):
+            browse(console, bucket, prefix="own/")
+        console.click("Folder actions")
+        expect(console.page.get_by_role("menuitem", name="Calculate size")).to_be_visible()
+        expect(console.page.get_by_role("menuitem", name="Restore to a time")).to_have_count(count)
+        console.page.keyboard.press("Escape")
+
+
 def test_messages_name_the_cause_in_the_terms_of_the_console(server, console):
     console.goto("/identity/users")
     console.click("Create user")

@@ -93,6 +93,34 @@ def test_input_outlives_the_session_only_for_the_same_user(server, open_console)
     console.expect_text("No statements")
 
 
+def test_kept_view_shows_nothing_at_the_sign_in_or_to_another_user(server, console):
+    page, bucket, (other, _) = console.page, server.bucket(), new_user(server, "consoleAdmin")
+    console.goto("/cluster/heal")
+    console.click("Start heal job")
+    console.fill("Bucket", bucket)
+    console.submit("Start")
+    console.expect_text(bucket)
+    console.click("Start heal job")
+    console.fill("Bucket", "confidential")
+    console.context.clear_cookies()
+    console.click("Start")
+    console.expect_text("Your unsaved changes are kept")
+
+    # The Back button would ask about the input, in a dialog above the sign-in page.
+    page.go_back()
+    page.keyboard.press("Escape")
+    page.go_forward()
+    page.keyboard.press("Escape")
+    assert page.evaluate("document.body.innerText.trim()").startswith("Sign in to Sarsen")
+    expect(page.get_by_role("dialog")).to_have_count(1)
+    expect(page.get_by_role("navigation")).to_have_count(0)
+
+    console.submit_credentials(other, SECRET)
+    expect(page.locator("dialog")).to_have_count(0)
+    expect(page.get_by_role("button", name="Start heal job")).to_be_visible()
+    assert bucket not in page.content() and "confidential" not in page.content()
+
+
 def test_layout_plan_names_its_target_and_returns_to_its_input(server, console):
     target, new = str(server.drives[0]), server.home / "spare"
     new.mkdir()

@@ -1,9 +1,10 @@
 /** The signed-in user, and hints about what that user may do. */
-import { type Signal, signal } from "@preact/signals";
-import { admin, requestJson, sessionEvents } from "./api/client";
+import { computed, type Signal, signal } from "@preact/signals";
+import { admin, requestJson, serverWarning, sessionEvents } from "./api/client";
 import { ignoreStatus, reader } from "./api/error";
 import { folderOf } from "./api/objects";
 import type { CallerInfo } from "./api/schema";
+import { cancelNavigation } from "./router";
 import { closeAllDialogs, refreshQueries } from "./ui";
 import { hasUnsavedInput } from "./unsaved";
 
@@ -24,10 +25,23 @@ export const nodeRemoval = signal<{ node: string; others: string[] } | undefined
 /** Whether the session has ended, but its view is kept behind the sign-in page for its input. */
 export const isSuspended = signal(false);
 
+const userId = computed(() => identify(session.value));
+
 const EXPIRED_NOTICE = "Your session has expired or was revoked. Sign in again.";
 
-function endSession(notice: string): void {
+/** Calls `clear` now and whenever the user changes, for data that outlives the views. */
+export function onUserChange(clear: () => void): void {
+  userId.subscribe(clear);
+}
+
+function dismissMessages(): void {
   closeAllDialogs();
+  cancelNavigation();
+  serverWarning.value = "";
+}
+
+function endSession(notice: string): void {
+  dismissMessages();
   sessionNotice.value = notice;
   session.value = undefined;
   isSuspended.value = false;
@@ -47,13 +61,11 @@ export async function loadSession(signal?: AbortSignal): Promise<void> {
     admin("GET", "whoami", { signal }).catch(ignoreStatus(401)),
   ]);
   config.value = loadedConfig;
-  if (isSuspended.value) {
-    if (!caller) return;
-    if (identify(caller) !== identify(session.value)) closeAllDialogs();
-    isSuspended.value = false;
-    refreshQueries();
-  }
+  if (isSuspended.value && !caller) return;
+  if (identify(caller) !== userId.value) dismissMessages();
+  else if (isSuspended.value) refreshQueries();
   session.value = caller;
+  isSuspended.value = false;
   reader.role = may("admin:AttachUserOrGroupPolicy") ? "administrator" : "user";
 }
 

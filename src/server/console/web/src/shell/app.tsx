@@ -1,4 +1,4 @@
-import { useEffect, useLayoutEffect, useRef } from "preact/hooks";
+import { useLayoutEffect, useRef } from "preact/hooks";
 import { serverWarning } from "../api/client";
 import { visible } from "../format";
 import { manualUrl } from "../manual";
@@ -53,10 +53,24 @@ function reveal(element: HTMLElement | null): void {
 /** Hides the view and its dialogs until the user has signed in again. */
 function SignInCover() {
   const ref = useRef<HTMLDialogElement>(null);
-  const show = () => ref.current?.showModal();
-  useLayoutEffect(show, []);
+  useLayoutEffect(() => {
+    const [cover, title] = [ref.current!, document.title];
+    // A request that ends later can open a dialog, and some browsers let Escape close the cover.
+    const observer = new MutationObserver(() => {
+      cover.close();
+      cover.showModal();
+      observer.takeRecords();
+    });
+    cover.showModal();
+    observer.observe(document.body, { subtree: true, attributeFilter: ["open"] });
+    return () => {
+      observer.disconnect();
+      cover.close();
+      document.title = title;
+    };
+  }, []);
   return (
-    <dialog ref={ref} class="sign-in-cover" aria-label="Sign in" onClose={show}>
+    <dialog ref={ref} class="sign-in-cover" aria-label="Sign in" closedby="none">
       <SignIn />
     </dialog>
   );
@@ -79,7 +93,7 @@ function RemovedNode({ node, others }: { node: string; others: string[] }) {
 function Console({ user }: { user: string }) {
   const [name = ""] = route.value.path;
   usePaletteShortcut();
-  useEffect(() => setUploadOwner(user), [user]);
+  useLayoutEffect(() => setUploadOwner(user), [user]);
   return (
     <div class="shell">
       <Sidebar />

@@ -1,6 +1,7 @@
 import { signal as createSignal } from "@preact/signals";
 import { admin } from "../../api/client";
 import type { AccountBucket, BucketDetails } from "../../api/schema";
+import { onUserChange } from "../../session";
 import { Badge, Status, useQuery } from "../../ui";
 
 /** The settings that determine who can read a bucket's objects, and what happens to them. */
@@ -22,11 +23,17 @@ export function BucketBadges({ details }: { details?: BucketDetails }) {
   );
 }
 
-const buckets = createSignal<AccountBucket[]>([]);
+const buckets = createSignal<AccountBucket[] | undefined>(undefined);
+onUserChange(() => (buckets.value = undefined));
 
 /** Returns what `HeaderBadges` has loaded, for hiding the controls that a bucket's state rules out. */
 export function detailsOf(bucket: string): BucketDetails | undefined {
-  return buckets.value.find(({ name }) => name === bucket)?.details;
+  return buckets.value?.find(({ name }) => name === bucket)?.details;
+}
+
+/** Returns whether the user gets no details of a bucket, as with access to only some of its keys. */
+export function lacksDetails(bucket: string): boolean {
+  return buckets.value !== undefined && !detailsOf(bucket);
 }
 
 /** Returns whether a bucket is known to have no earlier versions or delete markers. */

@@ -1,9 +1,9 @@
-import { effect, signal } from "@preact/signals";
+import { signal } from "@preact/signals";
 import { useState } from "preact/hooks";
 import { admin } from "../../api/client";
 import type { DriveStates, HealJob as StartedJob, HealStatus } from "../../api/schema";
 import { ALIAS, command, formatCount, visible } from "../../format";
-import { session } from "../../session";
+import { onUserChange } from "../../session";
 import {
   Button,
   Card,
@@ -47,9 +47,7 @@ interface HealJob {
 /** The job that this tab started. It outlives the view, because each result is sent only once. */
 export const healJob = signal<HealJob | undefined>(undefined);
 
-effect(() => {
-  if (!session.value) healJob.value = undefined;
-});
+onUserChange(() => (healJob.value = undefined));
 
 const healPath = (scope: string) => `heal/${encodeURIComponent(scope)}` as const;
 const hasMissingShards = ({ drives }: DriveStates) => drives?.some(({ state }) => state !== "ok");

@@ -1,4 +1,5 @@
 /** The actions on a row, on a selection and on the open folder. */
+import { signal as createSignal } from "@preact/signals";
 import {
   Calculator,
   Copy,
@@ -13,8 +14,10 @@ import {
 } from "lucide-preact";
 import type { ComponentChildren } from "preact";
 import type { Selection } from "../../api/bulk";
+import { admin, ApiError } from "../../api/client";
 import { type Entry, isDeleted } from "../../api/listing";
 import type { FolderRef } from "../../api/objects";
+import type { BulkRequest } from "../../api/schema";
 import { formatCount } from "../../format";
 import { route } from "../../router";
 import { may, mayAny, session } from "../../session";
@@ -26,8 +29,9 @@ import {
   openDialog,
   runAction,
   showError,
+  useQuery,
 } from "../../ui";
-import { wasNeverVersioned } from "../bucket/badges";
+import { lacksDetails, wasNeverVersioned } from "../bucket/badges";
 import { mayShare, ShareDialog } from "../links/share-dialog";
 import { downloadArchive, downloadObject } from "./downloads";
 import { FolderSizeDialog } from "./folder-dialogs";
@@ -38,11 +42,34 @@ function openBulkDialog(render: (dialogs: typeof import("./bulk-dialogs")) => Co
   import("./bulk-dialogs").then((dialogs) => openDialog(render(dialogs)), showError);
 }
 
-function mayRestore(folder: FolderRef): boolean {
-  if (wasNeverVersioned(folder.bucket)) return false;
-  return ["s3:ListBucketVersions", "s3:GetObjectVersion", "s3:PutObject"].every((action) =>
-    may(action, folder),
+const RESTORE_ACTIONS = ["s3:ListBucketVersions", "s3:GetObjectVersion", "s3:PutObject"];
+const unrestorableBucket = createSignal<string | undefined>(undefined);
+
+/** Previews the restore of one key, if the user has no other way to learn of versioning. */
+export function useRestoreProbe(folder: FolderRef): void {
+  const { bucket, prefix } = folder;
+  const isNeeded = lacksDetails(bucket) && RESTORE_ACTIONS.every((action) => may(action, folder));
+  useQuery(
+    async (signal) => {
+      const json: BulkRequest = {
+        bucket,
+        paths: [`${prefix}-`],
+        action: { type: "restore", timeMs: 0, keepNew: true },
+        continueOnError: false,
+      };
+      const result =
+        isNeeded &&
+        (await admin("POST", "bulk-jobs/preview", { json, signal }).catch((error) => error));
+      const isRefused = result instanceof ApiError && result.code === "InvalidBucketState";
+      if (!signal.aborted) unrestorableBucket.value = isRefused ? bucket : undefined;
+    },
+    [bucket, isNeeded],
   );
+}
+
+function mayRestore(folder: FolderRef): boolean {
+  if (wasNeverVersioned(folder.bucket) || unrestorableBucket.value === folder.bucket) return false;
+  return RESTORE_ACTIONS.every((action) => may(action, folder));
 }
 
 function wholeFolder({ prefix }: FolderRef) {

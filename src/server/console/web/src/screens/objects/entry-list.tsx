@@ -4,10 +4,10 @@ import type { ComponentChildren } from "preact";
 import { useEffect, useLayoutEffect, useMemo, useRef, useState } from "preact/hooks";
 import { type Entry, isDeleted } from "../../api/listing";
 import { formatBytes, formatCount, plural } from "../../format";
-import { Badge, Loading, SortHeader, type SortOrder, sortRows, Time } from "../../ui";
+import { Badge, Button, Loading, SortHeader, type SortOrder, sortRows, Time } from "../../ui";
 import { fileType } from "./file-types";
 import { displayName } from "./paths";
-import type { Listing } from "./use-listing";
+import { type Listing, MAX_RELOADED_PAGES } from "./use-listing";
 import "./objects.css";
 
 /** Must equal the row height in objects.css. */
@@ -67,6 +67,14 @@ export function EntryList({ listing, prefix, selection, ...props }: EntryListPro
   useEffect(() => {
     if (end === rows.length) listing.loadMore();
   }, [end, listing.entries]);
+
+  const [isFindingFolders, setFindingFolders] = useState(false);
+  const findFolders = async () => {
+    setFindingFolders(true);
+    await listing.loadMore(MAX_RELOADED_PAGES - 1);
+    setFindingFolders(false);
+    ref.current?.scrollTo(0, 0);
+  };
 
   const select = (entries: readonly Entry[], selected: boolean) => {
     const keys = new Set(selection?.keys);
@@ -181,6 +189,11 @@ export function EntryList({ listing, prefix, selection, ...props }: EntryListPro
         </span>
         {!order && listing.pageCount > 1 && folderCount > 0 && folderCount < rows.length && (
           <span>{plural(folderCount, "folder")} at the top</span>
+        )}
+        {listing.truncated && !props.searching && (
+          <Button variant="ghost" icon={Folder} busy={isFindingFolders} onClick={findFolders}>
+            Find more folders
+          </Button>
         )}
         {props.searching && <span>Searched {plural(listing.scanned, "key")}</span>}
         {order && listing.truncated && <strong>Only the loaded items are sorted.</strong>}

@@ -42,7 +42,13 @@ import {
 import { Home } from "../home";
 import { DeniedFolder } from "./denied-folder";
 import { DetailsPanel } from "./details";
-import { EntryActions, folderMenuItems, RestoreFolderButton, SelectionBar } from "./entry-actions";
+import {
+  EntryActions,
+  folderMenuItems,
+  RestoreFolderButton,
+  SelectionBar,
+  useRestoreProbe,
+} from "./entry-actions";
 import { EntryList } from "./entry-list";
 import { NewFolderDialog } from "./folder-dialogs";
 import { PathBar } from "./path-bar";
@@ -154,6 +160,7 @@ function FolderContents({ folder }: { folder: FolderRef }) {
   const { bucket, prefix } = folder;
   const { search = "", deep, deleted, asOf, key: activeKey } = route.value.query;
   const recursive = Boolean(deep && search);
+  useRestoreProbe(folder);
 
   const query = useListing(
     (signal) =>

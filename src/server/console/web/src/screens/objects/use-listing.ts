@@ -3,7 +3,7 @@ import type { Entry, ListPage } from "../../api/listing";
 import { type Query, useQuery } from "../../ui";
 
 /** A reload restores at most this many pages. The rest load again on demand. */
-const MAX_RELOADED_PAGES = 10;
+export const MAX_RELOADED_PAGES = 10;
 
 export interface Listing extends ListPage {
   /** The number of entries that the server returned, before filtering. */
@@ -11,8 +11,8 @@ export interface Listing extends ListPage {
   pageCount: number;
   /** Why the next page failed to load. */
   error?: unknown;
-  /** Appends the next page, unless one is already loading. */
-  loadMore: () => Promise<void>;
+  /** Appends the next pages, unless one is already loading. */
+  loadMore: (pageCount?: number) => Promise<void>;
 }
 
 /** Loads the first page of a listing, and further pages on demand. Folders come first. */
@@ -39,11 +39,11 @@ export function useListing(
       listing.pageCount++;
     }
 
-    async function loadMore() {
+    async function loadMore(pageCount = 1) {
       if (busy || !listing.truncated) return;
       busy = true;
       try {
-        await appendPage();
+        for (let left = pageCount; left > 0 && listing.truncated; left--) await appendPage();
         busy = false;
       } catch (error) {
         // The generator has ended, so the listing stays busy until it is reloaded.
