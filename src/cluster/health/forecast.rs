@@ -45,10 +45,33 @@ impl Estimate {
         space.free as f64 / self.bytes_per_sec
     }
 
+    /// Whether this extrapolates a few hours of other files, which need not keep growing.
+    fn is_speculative(self, space: UsableSpace) -> bool {
+        self.is_other_data
+            && self.period_secs < DAY
+            && !is_imminent(self.secs_left(space), self.period_secs)
+    }
+
     fn is_running_out(self, space: UsableSpace) -> bool {
         let horizon = HORIZONS.iter().find(|(min, _)| self.period_secs >= *min);
         horizon.is_some_and(|(_, horizon)| self.secs_left(space) < *horizon as f64)
     }
+}
+
+/// Whether the period has taken at least a third of the space that was free at its start.
+fn is_imminent(secs_left: f64, period_secs: u64) -> bool {
+    secs_left <= 2.0 * period_secs as f64
+}
+
+/// Returns whether a forecast rests on other programs' files that have grown too briefly to justify
+/// a warning. A build or a download ends. A disk that `is_shared` by several drives is usually a
+/// workstation's, where that can take hours.
+pub fn is_tentative(forecast: &Forecast, is_shared: bool) -> bool {
+    let secs_left = forecast.days_left.unwrap_or(f64::INFINITY) * DAY as f64;
+    let period_min = if is_shared { DAY } else { HOUR };
+    forecast.is_other_data
+        && forecast.period_secs < period_min
+        && !is_imminent(secs_left, forecast.period_secs)
 }
 
 /// Returns for how long the free `space` lasts at the rate in `history`.
@@ -116,11 +139,11 @@ fn choose_estimate(history: &History, space: UsableSpace) -> Estimate {
     for period in SHORT_PERIODS {
         if period < span && !has_long_gap(samples, period) {
             let recent = estimate(samples, period, space);
-            // A longer period is more reliable, so a similar rate does not replace it.
-            let margin = if chosen.is_running_out(space) {
-                1.5
-            } else {
-                1.0
+            // A longer period is more reliable, so a similar or speculative rate does not replace it.
+            let margin = match (chosen.is_running_out(space), recent.is_speculative(space)) {
+                (true, true) => continue,
+                (true, false) => 1.5,
+                (false, _) => 1.0,
             };
             if recent.is_running_out(space) && recent.bytes_per_sec > margin * chosen.bytes_per_sec
             {

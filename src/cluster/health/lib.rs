@@ -45,7 +45,7 @@ mod tests;
 
 pub use assessment::{Health, Uncertainty, WriteBlocker, assess};
 pub use cluster::{Cluster, DriveState, NodeReport, Observer};
-pub use forecast::{TIME_LEFT_MAX_SECS, forecast};
+pub use forecast::{TIME_LEFT_MAX_SECS, forecast, is_tentative};
 pub use history::{History, Sample};
 pub use rows::{LayoutRows, drives_to_read};
 pub use set::SetHealth;

@@ -416,11 +416,7 @@ fn check_space(facts: &Facts, findings: &mut Findings) {
     let is_low = percent >= SPACE_NOTICE_PERCENT;
     let free = format_size(capacity.free_bytes);
     let state = format!("the storage is {percent}% full, with {free} free");
-    // A disk with several drives is usually a workstation's, where other files come and go.
-    let is_tentative = forecast.is_other_data
-        && fullest.is_shared
-        && forecast.period_secs < SECS_PER_DAY
-        && !is_low;
+    let is_tentative = health::is_tentative(forecast, fullest.is_shared);
     let has_drive_finding = fullest.used_percent >= NEARLY_FULL_PERCENT
         || (facts.drives.values()).any(|drive| drive.status == Status::Full);
     let check = if forecast.is_running_out && !is_tentative {

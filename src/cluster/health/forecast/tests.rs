@@ -112,6 +112,33 @@ fn disk_that_fills_within_hours_is_noticed_within_minutes() {
 }
 
 #[test]
+fn other_files_are_tentative_until_they_last_or_take_a_third_of_the_free_space() {
+    let after =
+        |end, full_in: u64| forecast_at(end, |time| sample(time, 0, time * TOTAL / full_in));
+    for (end, full_in, expected) in [
+        (5 * MINUTE, HOUR, [true, true]),
+        (5 * MINUTE, 12 * MINUTE, [false, false]),
+        (2 * HOUR, 10 * HOUR, [false, true]),
+        (4 * HOUR, 10 * HOUR, [false, false]),
+    ] {
+        let forecast = after(end, full_in);
+        assert!(forecast.is_running_out, "{forecast:?}");
+        let found = [false, true].map(|is_shared| is_tentative(&forecast, is_shared));
+        assert_eq!(found, expected, "{forecast:?}");
+    }
+}
+
+#[test]
+fn build_on_the_same_disk_does_not_hide_the_growth_of_objects() {
+    let end = 21 * DAY;
+    let forecast = forecast_at(end, |time| {
+        let built = time.saturating_sub(end - 5 * MINUTE) * GIB / 10;
+        sample(time, 20 * GIB * time / DAY, built)
+    });
+    assert!(forecast.is_running_out && !is_tentative(&forecast, true));
+}
+
+#[test]
 fn minutes_of_growth_raise_no_alarm_about_next_week() {
     let forecast = of_objects(10 * MINUTE, |time| time * TOTAL / (7 * DAY));
     assert!(forecast.summary.starts_with("About 7 days left") && !forecast.is_running_out);

@@ -206,12 +206,11 @@ const CASES: &[Case] = &[
     (Check::SpaceLow, |facts| facts.space().used_percent += 1),
     (Check::SpaceLow, |facts| {
         let space = facts.space();
-        space.fullest_drive.is_shared = true;
+        space.used_percent = 80;
         (space.forecast.is_running_out, space.forecast.is_other_data) = (true, true);
     }),
     (Check::SpaceRunningOut, |facts| {
-        let forecast = &mut facts.space().forecast;
-        (forecast.is_running_out, forecast.is_other_data) = (true, true);
+        facts.space().forecast.is_running_out = true
     }),
     (Check::DriveSlow, |facts| {
         facts.node().drive_latencies = [("/d".into(), SLOW_DRIVE_LATENCY)].into()
