@@ -104,20 +104,33 @@ pub(crate) async fn create(
         }
         error => map_propose_error(&error),
     })?;
-    let created = Occurrence::of_bucket(EventName::BucketCreated, (op.bucket.as_str(), id), epoch);
-    handler
-        .notifier
-        .publish(&[], &created, || req.event_context());
     let requested = [
         (!tags.is_empty()).then_some(Setting::Tags(tags)),
         req.ownership.map(Some).map(Setting::Ownership),
         req.sets_public_acl.then_some(Setting::Acl(true)),
     ];
-    for setting in requested.into_iter().flatten() {
-        let state = handler.cluster_state.view();
-        let (_, bucket) = state.buckets.by_id(id).ok_or(ErrorCode::NoSuchBucket)?;
-        settings::store(handler, &op, &req, bucket, setting).await?;
+    let configure = async {
+        for setting in requested.into_iter().flatten() {
+            let state = handler.cluster_state.view();
+            let (_, bucket) = state.buckets.by_id(id).ok_or(ErrorCode::NoSuchBucket)?;
+            settings::store(handler, &op, &req, bucket, setting).await?;
+        }
+        Ok::<_, S3Error>(())
+    };
+    let configured = configure.await;
+    let name = op.bucket.as_str();
+    // A denied request must not leave a bucket, least of all one without the tag of its quota.
+    let is_undone = matches!(&configured, Err(error) if error.code == ErrorCode::AccessDenied)
+        && delete_bucket(&handler.cluster_state, &handler.store, name, id, req.now)
+            .await
+            .is_ok();
+    if !is_undone {
+        let created = Occurrence::of_bucket(EventName::BucketCreated, (name, id), epoch);
+        handler
+            .notifier
+            .publish(&[], &created, || req.event_context());
     }
+    configured?;
     Ok(S3Response::empty(StatusCode::OK).with_header(LOCATION, &location))
 }
 
