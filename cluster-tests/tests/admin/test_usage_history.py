@@ -1,7 +1,9 @@
 """The daily usage by bucket, tag and user, and its monthly report."""
 
 import csv
+import functools
 import io
+import json
 from datetime import UTC, datetime, timedelta
 from urllib.parse import quote, urlencode
 
@@ -12,7 +14,7 @@ from harness.admin_api import admin_request
 from harness.cli import ALIAS, client
 from harness.cluster.clocks import Clock
 from harness.cluster.lab import Lab
-from harness.iam import admin, new_service_account, new_user
+from harness.iam import admin, new_service_account, new_user, policy, statement
 from harness.s3 import set_versioning
 from harness.sts import assume
 
@@ -64,16 +66,27 @@ def test_report_charges_owner_and_caller_and_survives_a_restart():
         assert [last[name] for name in ("currentObjects", "noncurrentObjects", "uploads")] == [1, 1, 1]
         buckets, users = rows(server), rows(server, by="user")
         assert set(buckets) == {bucket, foreign} and set(users) - {"(root)"} == {ann, bob}
-        assert (buckets[bucket]["owner"], buckets[bucket]["requests"]["reads"]) == (ann, 2)
+        # The owner has read the versioning status.
+        assert (buckets[bucket]["owner"], buckets[bucket]["requests"]["reads"]) == (ann, 3)
         assert (users[ann]["last"]["bytes"], users[bob]["last"]["bytes"]) == (size, 0)
         assert (users[bob]["requests"]["reads"], users[bob]["requests"]["sentBytes"]) == (2, 10000)
 
-        text = client(server)("admin", "usage", "report", ALIAS, "--tag", "team", "--csv")
+        usage = functools.partial(client(server), "admin", "usage")
+        largest = usage("report", ALIAS).splitlines()[2].split()
+        assert (largest[0], largest[-1]) == (bucket, ann)
+        assert "-" not in usage("history", ALIAS, "--bucket", bucket).split()
+        assert usage("history", ALIAS, "--bucket", "mistyped").startswith("No usage was recorded")
+        client(server).assert_fails("only the key", "admin", "usage", "report", ALIAS, "--tag", "team=web")
+        client(server).assert_fails("only the alias", "admin", "usage", "history", f"{ALIAS}/{bucket}")
+        text = usage("report", ALIAS, "--tag", "team", "--csv")
         teams = {row["tag_value"]: row["last_bytes"] for row in csv.DictReader(io.StringIO(text))}
         assert teams == {"'=1+1": str(size), "": "0"}
 
         as_ann = {"user": ann, "secret": SECRET}
         assert set(rows(server, as_ann)) == {bucket} and set(rows(server, as_ann, by="user")) == {ann}
+        only_objects = json.dumps(policy(statement("Allow", "s3:*", foreign, f"{foreign}/*")))
+        session = assume(server, ann, SECRET, Policy=only_objects)
+        admin_request(server, "GET", "usage/report", code=403, **session)
         for _ in range(2):
             server.stop()
             server.start()

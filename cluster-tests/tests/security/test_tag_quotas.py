@@ -35,10 +35,16 @@ def test_buckets_share_a_quota_that_their_owner_cannot_escape(tmp_path):
         assert_error("AccessDenied", s3.delete_bucket_tagging, Bucket=second)
         assert_error("AccessDenied", set_tags, s3, second, team="other")
         assert_error("AccessDenied", set_tags, s3, outside, team="web")
+        tagged = {"Tags": [{"Key": "team", "Value": "web"}]}
+        assert_error("AccessDenied", s3.create_bucket, Bucket="joined", CreateBucketConfiguration=tagged)
+        assert_error("NoSuchBucket", s3.list_objects_v2, Bucket="joined")
+        assert "`team=web` has a quota of 10KiB" in mc("quota", "info", f"{ALIAS}/{second}")
+        assert mc("quota", "info", f"{ALIAS}/{outside}").endswith("has no quota.")
         set_tags(s3, second, team="web", env="test")
-        s3.delete_bucket(Bucket=second)
-        s3.create_bucket(Bucket=second)
-        assert_error(QUOTA_EXCEEDED, s3.put_object, Bucket=second, Key="k")
+        for arguments in {}, {"CreateBucketConfiguration": tagged}:
+            s3.delete_bucket(Bucket=second)
+            s3.create_bucket(Bucket=second, **arguments)
+            assert_error(QUOTA_EXCEEDED, s3.put_object, Bucket=second, Key="k")
 
         def used():
             return mc.records("quota", "ls", ALIAS)[0]["quotas"][0]["used"]

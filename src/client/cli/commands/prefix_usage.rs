@@ -115,7 +115,11 @@ fn format_report(report: &PrefixReport) -> String {
         "NEWEST",
         "PREFIX",
     ];
-    let mut sections = vec![format_table(heading, rows), format_ages(report)];
+    let mut sections = if report.total.entries() == 0 {
+        vec!["This folder is empty or does not exist.".to_owned()]
+    } else {
+        vec![format_table(heading, rows), format_ages(report)]
+    };
     if !report.includes_versions {
         let note = "Noncurrent versions and delete markers are not counted: that needs s3:ListBucketVersions.";
         sections.push(note.to_owned());

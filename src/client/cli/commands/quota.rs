@@ -13,8 +13,10 @@ use serde_json::json;
 
 use crate::commands::find::parse_size;
 use crate::error::Error;
-use crate::output::{Output, format_size, format_table};
+use crate::location::RemotePath;
+use crate::output::{Output, format_size, format_table, one_line};
 use crate::session::Session;
+use crate::tags;
 
 /// Subcommands of `quota`.
 #[derive(Subcommand)]
@@ -112,8 +114,38 @@ impl QuotaCommand {
             "objects": quota.objects,
             "used": quota.used,
         });
-        session.output.print(record, describe(&path, &quota))
+        let mut text = describe(&path, &quota);
+        if op != "set" && !session.output.json {
+            // Neither the server nor the caller's policy need support the requests for these.
+            let shared = shared_quotas(&client, target).await.unwrap_or_default();
+            if !shared.is_empty() && quota.size_limit().or(quota.object_limit()).is_none() {
+                text = format!("`{path}` has no quota of its own.");
+            }
+            for status in &shared {
+                text += &format!("\nIts tag {}", describe_tag(status));
+            }
+        }
+        session.output.print(record, text)
     }
+}
+
+/// Returns the quotas of a bucket's tags.
+async fn shared_quotas(
+    client: &S3Client,
+    mut bucket: RemotePath,
+) -> Result<Vec<TagQuotaStatus>, Error> {
+    let mut all = client.call(ListTagQuotas).await?;
+    if !all.is_empty() {
+        bucket.key.clear();
+        let set = tags::read(client, &bucket, None).await?;
+        all.retain(|status| {
+            let mut pairs = set.pairs().iter();
+            pairs.any(|(key, value)| {
+                status.tag.split_once('=') == Some((key.as_str(), value.as_str()))
+            })
+        });
+    }
+    Ok(all)
 }
 
 /// Returns the client of an alias that names no bucket.
@@ -146,32 +178,37 @@ async fn run_for_tag(
     }
     let all = client.call(ListTagQuotas).await?;
     let status = all.into_iter().find(|status| status.tag == tag);
-    let TagQuotaStatus {
-        quota,
-        buckets,
-        used,
-        ..
-    } = status.unwrap_or_default();
-    if !quota.is_unlimited() && buckets == 0 {
+    let status = TagQuotaStatus {
+        tag,
+        ..status.unwrap_or_default()
+    };
+    if !status.quota.is_unlimited() && status.buckets == 0 {
         Output::print_warning(&session.program, "no bucket has this tag yet");
     }
-    let limits = BucketQuota {
-        objects: Some(quota.objects.map_or(0, u64::from)),
-        used,
-        ..BucketQuota::new(quota.size.map(u64::from))
-    };
+    let limits = limits_of(&status);
     let record = json!({
         "op": op,
-        "tag": tag,
+        "tag": status.tag,
         "quota": limits.size,
         "type": "hard",
         "objects": limits.objects,
-        "buckets": buckets,
-        "used": used,
+        "buckets": status.buckets,
+        "used": status.used,
     });
-    session
-        .output
-        .print(record, format!("The tag {}", describe(&tag, &limits)))
+    let text = format!("The tag {}", describe_tag(&status));
+    session.output.print(record, text)
+}
+
+fn limits_of(status: &TagQuotaStatus) -> BucketQuota {
+    BucketQuota {
+        objects: Some(status.quota.objects.map_or(0, u64::from)),
+        used: status.used,
+        ..BucketQuota::new(status.quota.size.map(u64::from))
+    }
+}
+
+fn describe_tag(status: &TagQuotaStatus) -> String {
+    describe(&one_line(&status.tag), &limits_of(status))
 }
 
 async fn list_tags(client: &S3Client, session: &Session) -> Result<(), Error> {

@@ -1,9 +1,15 @@
 //! `admin usage`: the monthly report and the daily history of usage.
 
+use std::cmp::Reverse;
+use std::sync::Arc;
+
 use admin_types::routes::parameters::UsageGrouping;
 use admin_types::routes::{GetUsageCsv, GetUsageHistory, GetUsageReport};
-use admin_types::usage::{RequestUsage, UsageCoverage, UsageDay, UsageReport, UsageRow};
+use admin_types::usage::{
+    RequestUsage, StoredUsage, UsageCoverage, UsageDay, UsageHistory, UsageReport, UsageRow,
+};
 use clap::{Args, Subcommand, ValueEnum};
+use s3_client::S3Client;
 use serde_json::json;
 
 use crate::commands::quota::parse_tag;
@@ -14,7 +20,10 @@ use crate::session::Session;
 /// Subcommands of `admin usage`.
 #[derive(Subcommand)]
 pub(crate) enum UsageCommand {
-    /// Sum a month by bucket, bucket tag or user.
+    /// Sum a month by bucket, bucket tag or user, largest first.
+    ///
+    /// AVERAGE and LATEST are stored bytes, with noncurrent versions and open uploads. IN and OUT
+    /// are the traffic.
     Report(ReportArgs),
     /// Show each day of all buckets, or of one bucket, tag or user.
     History(HistoryArgs),
@@ -28,11 +37,11 @@ pub(crate) struct ReportArgs {
     /// The month in UTC, if not the current one.
     #[arg(long, value_name = "YYYY-MM")]
     month: Option<String>,
-    /// What to sum by.
-    #[arg(long, default_value = "bucket")]
-    by: Grouping,
+    /// What to sum by, if not by bucket.
+    #[arg(long)]
+    by: Option<Grouping>,
     /// Sum by the values of this tag, with one more row for the buckets without it.
-    #[arg(long, value_name = "KEY", conflicts_with = "by")]
+    #[arg(long, value_name = "KEY", value_parser = parse_tag_key)]
     tag: Option<String>,
     /// Print CSV, with exact numbers.
     #[arg(long)]
@@ -44,6 +53,25 @@ enum Grouping {
     Bucket,
     Tag,
     User,
+}
+
+fn parse_tag_key(text: &str) -> Result<String, String> {
+    match text.split_once('=') {
+        Some((key, _)) => Err(format!(
+            "give only the key, `{key}`: each of its values gets a row"
+        )),
+        None => Ok(text.to_owned()),
+    }
+}
+
+/// Returns the client of an alias. A bucket is rejected, because the figures would not be its own.
+fn connect(alias: &str, session: &Session) -> Result<Arc<S3Client>, Error> {
+    let remote = session.parse_remote(alias)?;
+    if !remote.bucket.is_empty() {
+        let message = "give only the alias; `admin usage history --bucket` selects one bucket";
+        return Err(Error::Usage(message.to_owned()));
+    }
+    session.client(&remote.alias)
 }
 
 /// Arguments of `admin usage history`.
@@ -89,11 +117,14 @@ impl ReportArgs {
             tag,
             csv,
         } = self;
-        let client = session.client(&session.parse_remote(&alias)?.alias)?;
+        let client = connect(&alias, session)?;
         let by = match (by, &tag) {
-            (Grouping::Tag, _) | (_, Some(_)) => UsageGrouping::Tag,
-            (Grouping::Bucket, None) => UsageGrouping::Bucket,
-            (Grouping::User, None) => UsageGrouping::User,
+            (Some(Grouping::Tag), _) | (None, Some(_)) => UsageGrouping::Tag,
+            (Some(Grouping::Bucket) | None, None) => UsageGrouping::Bucket,
+            (Some(Grouping::User), None) => UsageGrouping::User,
+            (Some(_), Some(_)) => {
+                return Err(Error::Usage("--tag sums by tag; omit --by".to_owned()));
+            }
         };
         if csv && session.output.json {
             return Err(Error::Usage("use either --csv or --json".to_owned()));
@@ -109,7 +140,7 @@ impl ReportArgs {
 
 impl HistoryArgs {
     async fn run(self, session: &Session) -> Result<(), Error> {
-        let client = session.client(&session.parse_remote(&self.alias)?.alias)?;
+        let client = connect(&self.alias, session)?;
         let tag = self.tag.as_ref().and_then(|tag| tag.split_once('='));
         let (by, name, value) = match (tag, self.user) {
             (Some((key, value)), _) => (
@@ -132,22 +163,37 @@ impl HistoryArgs {
             })
             .await?;
         warn(&history.coverage, session);
-        let heading = [
-            "DAY",
-            "CURRENT",
-            "NONCURRENT",
-            "UPLOADS",
-            "OBJECTS",
-            "READS",
-            "WRITES",
-            "LISTS",
-            "DELETES",
-            "IN",
-            "OUT",
-        ];
-        let table = format_table(heading, history.days.iter().map(day_cells).collect());
-        session.output.print(json!(history), table)
+        session
+            .output
+            .print(json!(history), format_history(&history))
     }
+}
+
+/// Lists the days from the first one that has a record.
+fn format_history(history: &UsageHistory) -> String {
+    let (first_day, last_day) = (&history.coverage.first_day, &history.coverage.last_day);
+    let is_zero = |day: &UsageDay| {
+        day.stored.unwrap_or_default() == StoredUsage::default()
+            && day.requests.unwrap_or_default() == RequestUsage::default()
+    };
+    if history.days.iter().all(is_zero) {
+        return format!("No usage was recorded from {first_day} to {last_day} (UTC).");
+    }
+    let heading = [
+        "DAY",
+        "CURRENT",
+        "NONCURRENT",
+        "UPLOADS",
+        "OBJECTS",
+        "READS",
+        "WRITES",
+        "LISTS",
+        "DELETES",
+        "IN",
+        "OUT",
+    ];
+    let days = history.days.iter().skip_while(|day| day.requests.is_none());
+    format_table(heading, days.map(day_cells).collect())
 }
 
 fn warn(coverage: &UsageCoverage, session: &Session) {
@@ -218,21 +264,18 @@ fn format_report(report: &UsageReport) -> String {
         ..
     } = &report.coverage;
     let mut text = format!("Usage from {first_day} to {last_day} (UTC).");
-    if !missing_days.is_empty() {
-        let days = Vec::from_iter(missing_days.iter().filter_map(|day| day.rsplit('-').next()));
-        text += &format!(
-            " The averages omit the days without a sample: {}.",
-            days.join(", ")
-        );
-    }
     if report.rows.is_empty() {
         return text + "\nNothing was recorded.";
+    }
+    if !missing_days.is_empty() {
+        let days = format_days(missing_days);
+        text += &format!(" The averages omit the days without a sample: {days}.");
     }
     let title = report.by.to_uppercase();
     let heading = [
         &*title,
         "AVERAGE",
-        "LAST",
+        "LATEST",
         "NONCURRENT",
         "OBJECTS",
         "READS",
@@ -242,6 +285,50 @@ fn format_report(report: &UsageReport) -> String {
         "IN",
         "OUT",
     ];
-    let table = format_table(heading, report.rows.iter().map(row_cells).collect());
-    format!("{text}\n{table}")
+    let mut rows = Vec::from_iter(&report.rows);
+    rows.sort_by_key(|row| Reverse(row.average_bytes));
+    let cells = rows.iter().map(|row| row_cells(row));
+    let table = if report.by == "bucket" {
+        let owners = rows
+            .iter()
+            .map(|row| row.owner.clone().unwrap_or_else(missing));
+        let cells = cells.zip(owners).map(|(cells, owner)| append(cells, owner));
+        format_table(append(heading, "OWNER"), cells.collect())
+    } else {
+        format_table(heading, cells.collect())
+    };
+    text += &format!("\n{table}");
+    if report.by == "user" && rows.iter().any(|row| row.name == "(no owner)") {
+        text += "\nBuckets that an administrator created have no owner. Tag them, and use --tag.";
+    }
+    text
+}
+
+fn append<T: Clone>(cells: [T; 11], last: T) -> [T; 12] {
+    std::array::from_fn(|index| cells.get(index).unwrap_or(&last).clone())
+}
+
+/// Lists days of one month by their numbers, with a range for consecutive ones.
+fn format_days(days: &[String]) -> String {
+    let numbers = days
+        .iter()
+        .filter_map(|day| day.rsplit('-').next()?.parse().ok());
+    let numbers: Vec<u32> = numbers.collect();
+    let ranges = numbers.chunk_by(|day, next| day + 1 == *next);
+    let ranges = ranges.map(|range| match range {
+        [first, .., last] => format!("{first} to {last}"),
+        single => single.iter().map(u32::to_string).collect(),
+    });
+    Vec::from_iter(ranges).join(", ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn consecutive_days_become_a_range() {
+        let days = [1, 2, 3, 7, 9, 10].map(|day| format!("2027-01-{day:02}"));
+        assert_eq!(format_days(&days), "1 to 3, 7, 9 to 10");
+    }
 }
