@@ -102,7 +102,7 @@ export function Versions({ object: { bucket, key } }: { object: ObjectRef }) {
                 <VersionRow key={entry.versionId} bucket={bucket} entry={entry} />
               ))}
             </ol>
-            {truncated && <Button onClick={loadMore}>Show older versions</Button>}
+            {truncated && <Button onClick={() => loadMore()}>Show older versions</Button>}
             {entries.every(({ versionId }) => versionId === "null") && (
               <p class="small muted">
                 Earlier versions are kept only while versioning is enabled and does not exclude the
