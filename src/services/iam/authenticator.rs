@@ -467,7 +467,10 @@ impl Iam {
         };
         let mut claimed = String::new();
         let verified = verify_metrics_token(token, now, |key| {
-            claimed.push_str(key.as_str());
+            claimed = match self.key_owners.get(key, &state) {
+                Some(_) => key.as_str().to_owned(),
+                None => crate::redact_unknown_key(key.as_str()).into_owned(),
+            };
             Some(key_owner(key)?.secret.clone())
         });
         let found =

@@ -53,12 +53,13 @@ pub use federation::{Claims, Issuer, bind_policies};
 pub use guardrails::{Guardrails, exceeds_clock_skew};
 pub use incoming::{ConsoleRequest, IncomingBody, WebsiteRequest, read_body};
 pub use key_owner::LDAP_PROVIDER;
-pub use redact::{REDACTED, is_secret_name, redact_parameter, redact_query};
+pub use redact::{REDACTED, is_secret_name, redact_parameter, redact_query, redact_unknown_key};
 pub use request::{REQUEST_ID, current_request_id, new_request_id, request_span, span_request_id};
 pub use request_context::{ClientConnection, RequestContext, base_conditions, display_name};
 pub use request_info::{
     ClientCertificate, ExternalLogin, IssuedSession, ObjectChange, ObjectSink, OutcomeInBody,
-    RequestInfo, RequestInfoCell, RequestObjects, RequestedChanges, claimed_key, run_to_completion,
+    RequestInfo, RequestInfoCell, RequestObjects, RequestedChanges, claimed_key, key_of_credential,
+    run_to_completion,
 };
 pub use session_registry::SessionRegistry;
 pub use simulator::{AccessSimulator, AppliedPolicy, PolicySource};

@@ -6,9 +6,12 @@ use auth::{url_decode, url_encode};
 
 /// The placeholder for a secret.
 pub const REDACTED: &str = "*REDACTED*";
+/// The most characters of an unknown access key that is kept: as many as a generated one has.
+const UNKNOWN_KEY_LEN_MAX: usize = 20;
 /// A value is redacted if its name contains one of these.
-const SECRET_NAME_PARTS: [&str; 8] = [
+const SECRET_NAME_PARTS: [&str; 9] = [
     "authorization",
+    "awsaccesskeyid",
     "cookie",
     "credential",
     "customer-key",
@@ -22,6 +25,14 @@ const SECRET_NAME_PARTS: [&str; 8] = [
 pub fn is_secret_name(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
     SECRET_NAME_PARTS.iter().any(|secret| name.contains(secret))
+}
+
+/// Shortens an access key that may not exist, because it may be a secret key in the wrong field.
+pub fn redact_unknown_key(key: &str) -> Cow<'_, str> {
+    if key.chars().nth(UNKNOWN_KEY_LEN_MAX).is_none() {
+        return key.into();
+    }
+    String::from_iter(key.chars().take(4).chain(['…'])).into()
 }
 
 fn is_url_name(name: &str) -> bool {

@@ -1,5 +1,6 @@
 //! Request details that API handlers report for metrics, traces and the audit log.
 
+use std::borrow::Cow;
 use std::sync::{Arc, OnceLock};
 
 use http::header::AUTHORIZATION;
@@ -9,6 +10,7 @@ use parking_lot::Mutex;
 use s3_types::{ErrorCode, S3Error};
 use tracing::Instrument;
 
+use crate::redact::redact_unknown_key;
 use crate::request_context::RequestContext;
 
 /// Error codes that indicate failed authentication, as opposed to failed authorization.
@@ -39,7 +41,7 @@ pub struct RequestInfo {
     pub objects: Option<RequestObjects>,
     /// The changes that an admin request has proposed.
     pub changes: Option<RequestedChanges>,
-    /// The claimed name if authentication failed; empty if the client gave none.
+    /// The claimed name if authentication failed; empty if the client gave none. It is safe to log.
     pub failed_login: Option<String>,
     /// The policy action of an S3 operation.
     pub action: Option<&'static str>,
@@ -99,7 +101,12 @@ impl RequestInfo {
     /// Records a failed login under `name` if the error rejects a credential.
     pub fn record_auth_failure(&mut self, error: &S3Error, name: &str) {
         if CREDENTIAL_ERRORS.contains(&error.code) {
-            self.failed_login.get_or_insert_with(|| name.to_owned());
+            let name = if names_existing_key(error) {
+                Cow::Borrowed(name)
+            } else {
+                redact_unknown_key(name)
+            };
+            self.failed_login.get_or_insert_with(|| name.into_owned());
         }
     }
 
@@ -108,6 +115,16 @@ impl RequestInfo {
         let Some(error) = failure else { return };
         self.error_code = Some(error.code.as_str());
         self.record_auth_failure(error, claimed_key(&head.headers, &head.uri));
+    }
+}
+
+/// Returns whether the rejection of a credential shows that its access key exists.
+fn names_existing_key(error: &S3Error) -> bool {
+    match error.code {
+        ErrorCode::SignatureDoesNotMatch | ErrorCode::ExpiredToken => true,
+        // Only a key that exists has a reason of its own, such as being disabled.
+        ErrorCode::InvalidAccessKeyId => error.message != error.code.message(),
+        _ => false,
     }
 }
 
@@ -229,8 +246,8 @@ pub async fn run_to_completion<T: Send + 'static>(
     result.map_err(|_| ErrorCode::InternalError)?
 }
 
-/// Returns the unverified access key of a request: its credential up to the first delimiter. The
-/// result contains no secret and is safe to log.
+/// Returns the unverified access key of a request: its credential without the scope. Pass
+/// it through [`redact_unknown_key`] before it is logged.
 pub fn claimed_key<'a>(headers: &'a HeaderMap, uri: &'a Uri) -> &'a str {
     let signed = headers
         .get(AUTHORIZATION)
@@ -247,9 +264,18 @@ pub fn claimed_key<'a>(headers: &'a HeaderMap, uri: &'a Uri) -> &'a str {
     let claimed = signed
         .or(presigned)
         .map_or("", |(_, credential)| credential);
-    claimed
-        .split(['/', '%', ',', '&', ' '])
-        .next()
+    key_of_credential(claimed.split([',', '&', ' ']).next().unwrap_or_default())
+}
+
+/// Removes the scope from a credential, which may be percent-encoded. The key keeps its own
+/// slashes, so that a part of a secret key is not taken for a short name.
+pub fn key_of_credential(credential: &str) -> &str {
+    let before_scope = |slash: &str| {
+        let rest = credential.strip_suffix("aws4_request")?;
+        rest.rsplitn(5, slash).nth(4)
+    };
+    let key = ["/", "%2F", "%2f"].into_iter().find_map(before_scope);
+    key.or(credential.split(['/', '%']).next())
         .unwrap_or_default()
 }
 
@@ -262,6 +288,21 @@ mod tests {
     use super::*;
 
     #[test]
+    fn long_name_of_a_failed_login_is_kept_only_if_the_key_exists() {
+        let logged = |error: S3Error, name: &str| {
+            let mut info = RequestInfo::default();
+            info.record_auth_failure(&error, name);
+            info.failed_login.unwrap()
+        };
+        let (short, long) = ("é".repeat(20), "é".repeat(21));
+        let unknown = ErrorCode::InvalidAccessKeyId;
+        assert_eq!(logged(unknown.into(), &short), short);
+        assert_eq!(logged(unknown.into(), &long), "éééé…");
+        assert_eq!(logged(S3Error::new(unknown, "disabled"), &long), long);
+        assert_eq!(logged(ErrorCode::SignatureDoesNotMatch.into(), &long), long);
+    }
+
+    #[test]
     fn claimed_key_excludes_signature() {
         let mut headers = HeaderMap::new();
         let url: Uri = "/b?X-Amz-Credential=linked%2F2026&X-Amz-Signature=canary"
@@ -271,6 +312,8 @@ mod tests {
         let signed = "AWS4-HMAC-SHA256 Credential=signed/2026/r/s3/aws4_request, SignedHeaders=host, Signature=canary";
         headers.insert(AUTHORIZATION, signed.parse().unwrap());
         assert_eq!(claimed_key(&headers, &url), "signed");
+        assert_eq!(key_of_credential("a/b/2026/r/s3/aws4_request"), "a/b");
+        assert_eq!(key_of_credential("a%2F2026%2Fr%2Fs3%2Faws4_request"), "a");
         let plain: Uri = "/b".parse().unwrap();
         assert_eq!(claimed_key(&HeaderMap::new(), &plain), "");
     }

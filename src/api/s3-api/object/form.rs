@@ -120,9 +120,7 @@ fn claimed_key(form: &Form) -> &str {
     let credential = form
         .field("x-amz-credential")
         .or(form.field("awsaccesskeyid"));
-    credential
-        .and_then(|credential| credential.split('/').next())
-        .unwrap_or_default()
+    credential.map(iam::key_of_credential).unwrap_or_default()
 }
 
 fn to_put_request(

@@ -217,6 +217,7 @@ impl RequestRecord {
         let source = self.copy_source().unwrap_or_default();
         let is_admin = admin_types::routes::is_admin_path(self.uri.path());
         let admin_request = is_admin.then(|| self.describe_admin_request());
+        let (access_key, _) = self.access_key_and_parent();
         let mut record = Record {
             kind,
             operation: &operation,
@@ -236,7 +237,7 @@ impl RequestRecord {
         match kind {
             Kind::Denied => {
                 record.action = info.action.unwrap_or_default();
-                record.access_key = self.access_key_and_parent().0;
+                record.access_key = &access_key;
                 // Authentication fails before the operation is known.
                 if operation == "Unknown" {
                     record.operation = self.method.as_str();

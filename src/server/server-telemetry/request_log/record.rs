@@ -1,12 +1,15 @@
 //! The record of one request, and its conversion to MinIO's trace and audit formats.
 
+use std::borrow::Cow;
 use std::thread::panicking;
 use std::time::{Duration, Instant};
 
 use admin_types::diagnostics::{HttpTrace, TraceEntry, TracedRequest, TracedResponse, TracedStats};
 use http::header::{CONTENT_LENGTH, HOST, HeaderName, USER_AGENT};
 use http::{HeaderMap, Method, Request, Response, StatusCode, Uri, Version};
-use iam::{ObjectSink, OutcomeInBody, RequestInfo, RequestInfoCell, claimed_key};
+use iam::{
+    ObjectSink, OutcomeInBody, RequestInfo, RequestInfoCell, claimed_key, redact_unknown_key,
+};
 use s3_types::{Domains, ErrorCode, decode_path, iso8601};
 use serde_json::{Value, json};
 use server_host::clock_ms;
@@ -184,7 +187,7 @@ impl RequestRecord {
     /// Returns the caller's access key and parent user.
     ///
     /// If authentication failed, this is the claimed key, which helps to investigate intrusions.
-    pub(super) fn access_key_and_parent(&self) -> (&str, &str) {
+    pub(super) fn access_key_and_parent(&self) -> (Cow<'_, str>, &str) {
         let identity = self
             .outcome
             .ctx
@@ -192,12 +195,13 @@ impl RequestRecord {
             .map(|requester| requester.identity());
         let key = identity.and_then(|identity| identity.access_key());
         let key = match (identity, &self.outcome.failed_login) {
-            (Some(_), _) => key.map_or("", |key| key.as_str()),
-            (None, Some(name)) => name,
-            (None, None) => claimed_key(&self.headers, &self.uri),
+            (Some(_), _) => Cow::Borrowed(key.map_or("", |key| key.as_str())),
+            (None, Some(name)) => Cow::Borrowed(name.as_str()),
+            (None, None) => redact_unknown_key(claimed_key(&self.headers, &self.uri)),
         };
         let user = identity.and_then(|identity| identity.user());
-        (key, user.filter(|user| *user != key).unwrap_or_default())
+        let parent = user.filter(|user| *user != &*key).unwrap_or_default();
+        (key, parent)
     }
 
     /// Formats the record as a trace event.
@@ -230,7 +234,8 @@ impl RequestRecord {
         };
         let user = self.outcome.ctx.as_ref().and_then(|ctx| ctx.user_name());
         let login = self.outcome.ctx.as_ref().and_then(|ctx| ctx.login_name());
-        let access_key = Some(self.access_key_and_parent().0);
+        let (key, _) = self.access_key_and_parent();
+        let access_key = Some(&*key);
         let custom = [("accessKey", access_key), ("user", user), ("login", login)].into_iter();
         let custom = custom.filter_map(|(name, value)| Some((name.to_owned(), value?.to_owned())));
         TraceEntry {
