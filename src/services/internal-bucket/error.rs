@@ -12,7 +12,8 @@ pub enum Error {
     /// The remaining space is reserved for clients. Reads and deletions still work.
     #[error("a drive is nearly full: delete objects, or add drives")]
     NoSpace,
-    /// The [`Condition`](crate::Condition) of a put does not hold. Nothing was written.
+    /// The [`Condition`](crate::Condition) of a put does not hold, and nothing was written. Or the
+    /// object of a read kept changing.
     #[error("the object was created, changed or deleted by another writer")]
     Conflict,
     /// The data exceeds [`OBJECT_LEN_MAX`](crate::OBJECT_LEN_MAX), or the metadata

@@ -13,6 +13,8 @@ use crate::{BUCKET, Error, InternalBucket, METADATA_NAME, PAGE_LEN_MAX, Tag};
 
 /// How many objects' metadata a listing reads at once.
 const CONCURRENT_LOOKUPS: usize = 16;
+/// How often a read starts, if the object is replaced under it.
+const READ_ATTEMPTS: usize = 8;
 
 /// The description of an object.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -107,30 +109,50 @@ impl InternalBucket {
     ) -> BoxFuture<'a, Result<Option<Object>, Error>> {
         Box::pin(async move {
             let key = self.check_key(key)?;
-
-            let found = match self.store.find(BUCKET, &key, None).await {
-                Err(store::Error::NoSuchKey) => return Ok(None),
-                found => found?,
-            };
-            let entry = Entry::found(&key, &found);
-            let range = match range {
-                Some(range) => range.resolve(entry.size)?,
-                None => ByteRange {
-                    start: 0,
-                    end: entry.size,
-                },
-            };
-            let data_key = self.unwrap_data_key(&key, &found).await?;
-            let mut data = Vec::with_capacity(usize::try_from(range.len()).unwrap_or(0));
-            if !range.is_empty() {
-                let mut pieces = store::decrypt_version(Arc::new(found), range, &data_key);
-                while let Some(piece) = pieces.try_next().await? {
-                    data.extend_from_slice(&piece);
+            let mut unreadable = None;
+            for _ in 0..READ_ATTEMPTS {
+                let found = match self.store.find(BUCKET, &key, None).await {
+                    Err(store::Error::NoSuchKey) => return Ok(None),
+                    found => found?,
+                };
+                // A write or deletion removes the shards of the previous version, even under a
+                // reader. Only a version that is still current after the failure is damaged.
+                if unreadable.replace(found.header) == Some(found.header) {
+                    return Err(Error::Damaged);
+                }
+                match self.read(&key, found, range).await {
+                    Err(Error::Damaged) => {}
+                    read => return read.map(Some),
                 }
             }
-            let data = data.into();
-            Ok(Some(Object { entry, data }))
+            Err(Error::Conflict)
         })
+    }
+
+    async fn read(
+        &self,
+        key: &ObjectKey,
+        found: StoredVersion,
+        range: Option<RangeSpec>,
+    ) -> Result<Object, Error> {
+        let entry = Entry::found(key, &found);
+        let range = match range {
+            Some(range) => range.resolve(entry.size)?,
+            None => ByteRange {
+                start: 0,
+                end: entry.size,
+            },
+        };
+        let data_key = self.unwrap_data_key(key, &found).await?;
+        let mut data = Vec::with_capacity(usize::try_from(range.len()).unwrap_or(0));
+        if !range.is_empty() {
+            let mut pieces = store::decrypt_version(Arc::new(found), range, &data_key);
+            while let Some(piece) = pieces.try_next().await? {
+                data.extend_from_slice(&piece);
+            }
+        }
+        let data = data.into();
+        Ok(Object { entry, data })
     }
 
     /// Returns a page of objects, including damaged ones. Pages are not a snapshot.
