@@ -9,6 +9,25 @@ from harness.cluster.lab import Lab
 from harness.key_rotation import job_counts, json_request, wait_for_job
 
 
+def test_stopping_one_node_after_another_is_not_reported_as_a_crash():
+    with Lab(3, 1) as lab:
+        first, bucket = lab.start().nodes[0], lab.front.bucket()
+
+        def write(key):
+            for node in lab.nodes:
+                node.client().put_object(Bucket=bucket, Key=key)
+            find(first, 3, bucket=bucket, key=key)
+            wait_until_stored(first)
+
+        write("before")
+        for node in lab.nodes:
+            node.stop()
+        lab.start()
+        wait_until("no crash is reported", lambda: not assert_intact(first)["notes"], 60)
+        write("after")
+        assert assert_intact(first)["notes"] == search_page(first)["coverage"]["gaps"] == []
+
+
 @pytest.mark.slow
 def test_records_survive_a_wiped_node_a_new_width_a_key_rotation_and_a_heal():
     with Lab(4, 2) as lab:

@@ -9,7 +9,8 @@ use async_trait::async_trait;
 use audit_history::{Edit, Error, History, Listed, Storage};
 use bytes::Bytes;
 use cluster_state::ClusterState;
-use futures_util::future::BoxFuture;
+use drive::CopyRecord;
+use futures_util::future::{BoxFuture, join_all};
 use internal_bucket::{Condition, InternalBucket, Listing};
 use node_drives::topology::Topology;
 use tokio::time::timeout;
@@ -22,6 +23,12 @@ use crate::startup::StartedNode;
 
 /// How long a node that is stopping tries to store its records.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
+/// The time limit for a step that only tells a stop from a crash.
+const STOP_NOTE_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long a node that is starting waits for a drive's copy of [`CLEAN_STOP`].
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
+/// Holds [`History::clean_stop`] as JSON. The last nodes of a cluster stop without a write quorum.
+const CLEAN_STOP: CopyRecord<'static> = CopyRecord(b"audit/clean-stop");
 /// How often an update is repeated because another writer was faster.
 const UPDATE_ATTEMPTS: usize = 8;
 
@@ -99,6 +106,11 @@ impl Storage for BucketStorage {
         let count = BTreeSet::from_iter(in_rows).len();
         mean.unwrap_or(0).saturating_mul(count as u64)
     }
+
+    fn majority_time_ms(&self) -> Option<u64> {
+        let time = self.cluster_state.time().majority_time()?;
+        Some(time.as_millis())
+    }
 }
 
 /// Creates this node's handle of the audit history. Performs no I/O.
@@ -120,6 +132,17 @@ pub fn open_audit_history(started: &StartedNode, bucket: &Arc<InternalBucket>) -
 /// Keeps storing this node's records, and removing old ones.
 pub fn run(node: Arc<LocalNode>) -> BoxFuture<'static, ()> {
     Box::pin(async move {
+        let mut reads = Vec::new();
+        for handle in node.topology.local_handles() {
+            reads.push(timeout(READ_TIMEOUT, CLEAN_STOP.read(&**handle)));
+        }
+        for read in join_all(reads).await {
+            if let Ok(Ok(Some(data))) = read
+                && let Ok(head) = serde_json::from_slice(&data)
+            {
+                node.audit_history.add_clean_stop(head);
+            }
+        }
         let is_leader = || node.cluster_state.is_leader();
         node.audit_history.run(&is_leader).await;
     })
@@ -130,5 +153,30 @@ pub fn flush(node: &LocalNode) -> BoxFuture<'_, Result<(), Error>> {
     Box::pin(async move {
         let flushed = timeout(FLUSH_TIMEOUT, node.audit_history.flush()).await;
         flushed.map_err(Error::unavailable)?
+    })
+}
+
+/// Like [`flush`], after the last request. It succeeds if no record is lost.
+pub fn close(node: &LocalNode) -> BoxFuture<'_, Result<(), Error>> {
+    Box::pin(async move {
+        let history = &node.audit_history;
+        let limit = match history.clean_stop() {
+            Some(_) => STOP_NOTE_TIMEOUT,
+            None => FLUSH_TIMEOUT,
+        };
+        let error = match timeout(limit, history.flush()).await {
+            Ok(Ok(())) => return Ok(()),
+            Ok(Err(error)) => error,
+            Err(elapsed) => Error::unavailable(elapsed),
+        };
+        let head = history.clean_stop().ok_or(error)?;
+        let data = Bytes::from(serde_json::to_vec(&head).map_err(Error::unavailable)?);
+        let mut writes = Vec::new();
+        for handle in node.topology.local_handles() {
+            writes.push(CLEAN_STOP.write(&**handle, data.clone()));
+        }
+        // Without a copy, the next process reports a crash.
+        let _ = timeout(STOP_NOTE_TIMEOUT, join_all(writes)).await;
+        Ok(())
     })
 }

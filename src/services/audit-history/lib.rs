@@ -41,6 +41,7 @@ use types::Timestamp;
 
 pub use record::{Kind, Record};
 pub use recorder::{Recorder, Settings};
+pub use seal::Head;
 pub use search::{Position, Query};
 pub use status::{NodeReport, NodeReports};
 pub use storage::{Edit, Error, Listed, MemoryStorage, Storage};
@@ -100,7 +101,7 @@ impl History {
         })
     }
 
-    /// Returns the time before which records have expired.
+    /// Returns the time before which records are no longer shown.
     fn cutoff_ms(&self) -> u64 {
         let retention = self.recorder.settings().retention;
         self.recorder.now_ms().saturating_sub(millis(retention))

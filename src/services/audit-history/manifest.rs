@@ -79,6 +79,8 @@ pub(crate) enum Cause {
     Overflow = 1,
     /// Its manifest lacked batches that it had appended.
     Rollback = 2,
+    /// Recording was off.
+    Off = 3,
 }
 
 /// A period in which records may be missing.
@@ -125,6 +127,9 @@ impl Gap {
             Cause::Rollback => format!(
                 "records that {node} stored between {from} and {to} were removed or rolled back"
             ),
+            Cause::Off => {
+                format!("recording was off on {node} at some time between {from} and {to}")
+            }
         }
     }
 }

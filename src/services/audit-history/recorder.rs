@@ -59,8 +59,8 @@ pub(crate) struct Batch {
     pub(crate) id: u64,
     /// By share. Those of one share are in order.
     pub(crate) chunks: Vec<(String, Chunk)>,
-    /// The records that were dropped since the previous batch.
-    pub(crate) gap: Option<Gap>,
+    /// What was dropped or not recorded since the previous batch.
+    pub(crate) gaps: Vec<Gap>,
 }
 
 #[derive(Default)]
@@ -77,10 +77,20 @@ struct State {
     stored: u64,
     dropped: u64,
     dropped_at_ms: Option<u64>,
-    gap: Option<Gap>,
+    /// At most one for each cause.
+    gaps: Vec<Gap>,
+    /// When recording was turned off, if it still is.
+    off_since_ms: Option<u64>,
 }
 
 impl State {
+    fn add_gap(&mut self, gap: Gap) {
+        match self.gaps.iter_mut().find(|it| it.cause == gap.cause) {
+            Some(earlier) => earlier.extend(&gap),
+            None => self.gaps.push(gap),
+        }
+    }
+
     fn take_serial(&mut self) -> u64 {
         self.next_serial = self.next_serial.wrapping_add(1);
         self.next_serial
@@ -109,10 +119,7 @@ impl State {
             chunk.newest_ms,
             chunk.count,
         );
-        match &mut self.gap {
-            Some(earlier) => earlier.extend(&gap),
-            None => self.gap = Some(gap),
-        }
+        self.add_gap(gap);
         Some(())
     }
 
@@ -135,7 +142,7 @@ impl State {
         Batch {
             id: self.take_serial(),
             chunks,
-            gap: self.gap.take(),
+            gaps: std::mem::take(&mut self.gaps),
         }
     }
 }
@@ -174,6 +181,13 @@ impl Recorder {
         *self.settings.lock() = settings;
         self.is_enabled
             .store(settings.is_enabled, Ordering::Relaxed);
+        let now_ms = self.now_ms();
+        let mut state = self.state.lock();
+        if !settings.is_enabled {
+            state.off_since_ms.get_or_insert(now_ms);
+        } else if let Some(from_ms) = state.off_since_ms.take() {
+            state.add_gap(Gap::new(Cause::Off, from_ms, now_ms, 0));
+        }
     }
 
     /// Returns whether to record. Callers ask when an operation starts, so that the request that
@@ -266,11 +280,11 @@ impl Recorder {
         (rows, chunks().map(|chunk| chunk.oldest_ms).min())
     }
 
-    /// Returns the drops that no manifest shows yet.
+    /// Returns the gaps that no manifest shows yet.
     pub(crate) fn pending_gaps(&self) -> Vec<Gap> {
         let state = self.state.lock();
-        let of_batch = state.batch.iter().flat_map(|batch| &batch.gap);
-        of_batch.chain(&state.gap).cloned().collect()
+        let of_batch = state.batch.iter().flat_map(|batch| &batch.gaps);
+        of_batch.chain(&state.gaps).cloned().collect()
     }
 
     pub(crate) fn counters(&self) -> AuditNode {

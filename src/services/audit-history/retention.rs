@@ -11,7 +11,7 @@ use crate::block::BlockInfo;
 use crate::manifest::{Chain, Manifest, manifest_key};
 use crate::segment::{SEGMENTS, SegmentInfo};
 use crate::storage::{Listed, list_all};
-use crate::{Error, History, SEAL_INTERVAL};
+use crate::{Error, History, SEAL_INTERVAL, millis};
 
 /// The default limit is this fraction of the raw capacity, within [`DEFAULT_SIZES`].
 const CAPACITY_DIVISOR: u64 = 100;
@@ -123,7 +123,10 @@ impl History {
     /// Removes expired records, and the oldest of the largest shares if space is short. With
     /// `sweeps`, also deletes expired objects that no manifest lists. Returns the number of chains.
     pub(crate) async fn apply_retention(&self, sweeps: bool) -> Result<usize, Error> {
-        let cutoff_ms = self.cutoff_ms();
+        // One clock that is ahead must remove nothing. Without a majority, nothing expires.
+        let now_ms = self.storage.majority_time_ms().unwrap_or(0);
+        let now_ms = now_ms.min(self.recorder.now_ms());
+        let cutoff_ms = now_ms.saturating_sub(millis(self.recorder.settings().retention));
         let chains = self.read_chains().await?;
         if !self.remove_blocks(&chains, cutoff_ms).await? {
             return Err(Error::unavailable("another writer replaced a segment"));
@@ -132,7 +135,9 @@ impl History {
             self.forget_expired(chain, manifest, cutoff_ms).await?;
         }
         if sweeps {
-            self.delete_unlisted(&chains, cutoff_ms).await?;
+            let settled_ms = now_ms.saturating_sub(UNLISTED_AGE_MIN_MS);
+            self.delete_unlisted(&chains, cutoff_ms.min(settled_ms))
+                .await?;
         }
         Ok(chains.len())
     }
@@ -240,10 +245,8 @@ impl History {
         Ok(())
     }
 
-    /// Deletes what crashes and damage have left behind, once the records in it have expired.
-    async fn delete_unlisted(&self, chains: &[Chain], cutoff_ms: u64) -> Result<(), Error> {
-        let settled_ms = self.recorder.now_ms().saturating_sub(UNLISTED_AGE_MIN_MS);
-        let before_ms = cutoff_ms.min(settled_ms);
+    /// Deletes what crashes and damage have left behind, if it was written before `before_ms`.
+    async fn delete_unlisted(&self, chains: &[Chain], before_ms: u64) -> Result<(), Error> {
         let mut expired = BTreeSet::new();
         let mut visit = |entry: Listed| {
             if entry.modified_ms < before_ms {

@@ -33,16 +33,24 @@ pub(crate) struct Writer {
 
 /// The end of a chain, as its node remembers it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct Head {
+pub struct Head {
     pub(crate) chain: String,
     pub(crate) batches: u64,
     pub(crate) sealed_ms: u64,
+}
+
+impl Head {
+    pub(crate) fn is_end_of(&self, chain: &str, manifest: &Manifest) -> bool {
+        self.chain == chain && self.batches == manifest.batches
+    }
 }
 
 #[derive(Default)]
 pub(crate) struct Progress {
     /// `None` until this process has appended a batch.
     pub(crate) head: Option<Head>,
+    /// Where earlier processes stopped without losing records, but could not close the chain.
+    pub(crate) clean_stops: Vec<Head>,
     /// The error of the last attempt.
     pub(crate) error: Option<String>,
 }
@@ -69,7 +77,7 @@ impl History {
     ///
     /// # Errors
     ///
-    /// If some may not be stored. The chain then shows a crash.
+    /// If some may not be stored. The chain then shows a crash, but see [`Self::clean_stop`].
     pub fn flush(&self) -> BoxFuture<'_, Result<(), Error>> {
         Box::pin(async move {
             let mut writer = self.writer.lock().await;
@@ -88,6 +96,18 @@ impl History {
             }
             Ok(())
         })
+    }
+
+    /// Returns the end of this node's chain, if all its records are stored. A node whose last flush
+    /// has failed keeps that locally, for [`Self::add_clean_stop`] in its next process.
+    pub fn clean_stop(&self) -> Option<Head> {
+        let is_complete = self.recorder.counters().pending == 0;
+        self.progress.lock().head.clone().filter(|_| is_complete)
+    }
+
+    /// Notes that it is no crash if this node's chain is open, and ends at `head`.
+    pub fn add_clean_stop(&self, head: Head) {
+        self.progress.lock().clean_stops.push(head);
     }
 
     /// Returns the chain and its new manifest, or `None` if there is no record to store.
@@ -124,7 +144,14 @@ impl History {
         if before.last_batch == batch.id {
             return Ok((chain, before));
         }
-        let gaps = [self.find_gap(&chain, &before), batch.gap.clone()];
+        let mut gaps = batch.gaps.clone();
+        if before.batches > 0 && self.progress.lock().head.is_none() {
+            // Recording may have been off since before this process started.
+            for gap in gaps.iter_mut().filter(|gap| gap.cause() == Cause::Off) {
+                gap.from_ms = gap.from_ms.min(before.sealed_ms);
+            }
+        }
+        gaps.extend(self.find_gap(&chain, &before));
         let (id, batches) = (batch.id, before.batches);
         let blocks = compute(move || encode_batch(&batch, &before)).await?;
         let segment = self.write_segment(&chain, &blocks).await?;
@@ -136,7 +163,7 @@ impl History {
                 return Ok(None);
             }
             after.append(segment.clone(), &blocks);
-            for gap in gaps.iter().flatten() {
+            for gap in &gaps {
                 after.add_gap(gap.clone());
             }
             after.node.clone_from(&self.address);
@@ -161,8 +188,10 @@ impl History {
     /// Returns what may have been lost since the previous batch.
     fn find_gap(&self, chain: &str, manifest: &Manifest) -> Option<Gap> {
         let started_ms = self.recorder.started_ms;
-        match &self.progress.lock().head {
-            None if manifest.is_open => {
+        let progress = self.progress.lock();
+        let is_clean = |stop: &Head| stop.is_end_of(chain, manifest);
+        match &progress.head {
+            None if manifest.is_open && !progress.clean_stops.iter().any(is_clean) => {
                 Some(Gap::new(Cause::Crash, manifest.sealed_ms, started_ms, 0))
             }
             Some(head) if head.chain != chain => {

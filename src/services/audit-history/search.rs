@@ -213,7 +213,7 @@ impl History {
                     break (chains, scan);
                 }
             };
-            let mut coverage = self.coverage(&chains, &reports);
+            let mut coverage = self.coverage(&chains, &reports, &query);
             coverage.unreadable.extend(scan.unreadable);
             let mut records = matches.records;
             let mut next = scan.reached;

@@ -7,7 +7,7 @@ use futures_util::future::BoxFuture;
 use metrics_page::{Page, Scope};
 use serde::{Deserialize, Serialize};
 
-use crate::manifest::Chain;
+use crate::manifest::{Chain, Manifest};
 use crate::seal::Head;
 use crate::search::Query;
 use crate::segment::SegmentInfo;
@@ -20,8 +20,11 @@ pub(crate) const LIST_LEN_MAX: usize = 100;
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NodeReport {
-    status: AuditNode,
+    pub(crate) status: AuditNode,
+    /// When its process started.
+    started_ms: u64,
     pub(crate) head: Option<Head>,
+    clean_stops: Vec<Head>,
     /// The matches among its records in memory.
     pub(crate) records: Vec<AuditRecord>,
     /// The time of the oldest record in memory.
@@ -38,6 +41,32 @@ pub(crate) fn describe_segment(chain: &str, node: &str, segment: &SegmentInfo) -
     let (from, to) = (format_time(from), format_time(to));
     let (key, count) = (segment.key(chain), segment.records);
     format!("{count} records of {node} from {from} to {to} ({key})")
+}
+
+/// Describes a chain that is open, although no running process is known to write it.
+pub(crate) fn describe_unclosed(
+    chain: &str,
+    manifest: &Manifest,
+    reports: &NodeReports,
+) -> Option<String> {
+    let node = &manifest.node;
+    let is_clean = |stop: &Head| stop.is_end_of(chain, manifest);
+    let explains = |report: &NodeReport| match &report.head {
+        _ if report.clean_stops.iter().any(is_clean) => true,
+        Some(head) => head.chain == chain,
+        // It may have stored its first batch after it made the report.
+        None => report.status.node == *node && report.started_ms <= manifest.sealed_ms,
+    };
+    // An unreachable node has a warning of its own.
+    let is_unreachable = reports.get(node).is_some_and(Result::is_err);
+    let is_explained = is_unreachable || reports.values().flatten().any(explains);
+    (manifest.is_open && !is_explained).then(|| {
+        let sealed = format_time(manifest.sealed_ms);
+        format!(
+            "{node} crashed, or stopped without a write quorum, after {sealed}; the records of its \
+             last seconds may be missing"
+        )
+    })
 }
 
 /// Sums each share over the nodes, and returns the largest first.
@@ -81,10 +110,13 @@ impl History {
                 None => Vec::new(),
             };
             let head = self.progress.lock().head.clone();
+            let clean_stops = self.progress.lock().clean_stops.clone();
             let gaps = self.recorder.pending_gaps();
             Ok(NodeReport {
                 status: self.node_status(),
+                started_ms: self.recorder.started_ms,
                 head,
+                clean_stops,
                 records,
                 oldest_ms,
                 gaps: gaps.iter().map(|gap| gap.describe(&self.address)).collect(),
@@ -107,7 +139,7 @@ impl History {
                 bytes_max: self.size_max(),
                 retention_secs: self.recorder.settings().retention.as_secs(),
                 shares,
-                coverage: self.coverage(&chains, &reports),
+                coverage: self.coverage(&chains, &reports, &Query::default()),
                 nodes: reports
                     .into_values()
                     .flatten()
@@ -117,12 +149,16 @@ impl History {
         })
     }
 
+    /// Returns the covered period, and what is missing from the period of `query`.
     pub(crate) fn coverage(
         &self,
         chains: &Result<Vec<Chain>, Error>,
         reports: &NodeReports,
+        query: &Query,
     ) -> AuditCoverage {
         let cutoff_ms = self.cutoff_ms();
+        let since_ms = query.since_ms.max(cutoff_ms);
+        let until_ms = query.until_ms.unwrap_or(u64::MAX);
         let mut coverage = AuditCoverage::default();
         let (mut starts, mut gaps) = (Vec::new(), Vec::new());
         for (node, report) in reports {
@@ -146,8 +182,13 @@ impl History {
                     let live = manifest.segments.iter();
                     let live = live.filter(|segment| segment.newest_ms >= cutoff_ms);
                     starts.extend(live.map(|segment| segment.oldest_ms).min());
-                    let recent = manifest.gaps.iter().filter(|gap| gap.to_ms >= cutoff_ms);
-                    gaps.extend(recent.map(|gap| (gap.to_ms, gap.describe(&manifest.node))));
+                    let met = manifest.gaps.iter();
+                    let met = met.filter(|gap| gap.to_ms >= since_ms && gap.from_ms <= until_ms);
+                    gaps.extend(met.map(|gap| (gap.to_ms, gap.describe(&manifest.node))));
+                    if (cutoff_ms..=until_ms).contains(&manifest.sealed_ms) {
+                        let unclosed = describe_unclosed(name, manifest, reports);
+                        gaps.extend(unclosed.map(|text| (manifest.sealed_ms, text)));
+                    }
                 }
                 Err(error) => coverage.unreadable.push(format!("chain {name}: {error}")),
             }
@@ -157,7 +198,7 @@ impl History {
         coverage.gaps = gaps.map(|(_, text)| text).collect();
         let start = starts.into_iter().min();
         coverage.since = start.map(|time_ms| format_time(time_ms.max(cutoff_ms)));
-        let shares = sum_shares(chains, cutoff_ms).into_iter();
+        let shares = sum_shares(chains, since_ms).into_iter();
         let shortened = shares.filter(|share| share.since.is_some());
         coverage.shortened = shortened.take(LIST_LEN_MAX).collect();
         coverage

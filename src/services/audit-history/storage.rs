@@ -60,6 +60,10 @@ pub trait Storage: Send + Sync {
 
     /// Returns the raw size of all drives, in bytes, or 0 if it is not known.
     fn capacity(&self) -> u64;
+
+    /// Returns a time that the clocks of most nodes have reached, in Unix milliseconds, or `None`
+    /// if too few nodes respond.
+    fn majority_time_ms(&self) -> Option<u64>;
 }
 
 /// Calls `visit` for each object under `prefix`, in the order of their keys.
@@ -127,5 +131,9 @@ impl Storage for MemoryStorage {
 
     fn capacity(&self) -> u64 {
         u64::MAX
+    }
+
+    fn majority_time_ms(&self) -> Option<u64> {
+        Some(u64::MAX)
     }
 }

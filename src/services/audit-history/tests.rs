@@ -28,6 +28,8 @@ struct Faulty {
     /// The number of writes before the failure, and whether the failed one takes effect.
     failure: Mutex<Option<(usize, bool)>>,
     stale_manifest: Mutex<Option<Bytes>>,
+    /// The time of the other nodes, if it is not that of the caller. 0 if they do not respond.
+    majority_ms: Mutex<Option<u64>>,
 }
 
 impl Faulty {
@@ -77,6 +79,10 @@ impl Storage for Faulty {
 
     fn capacity(&self) -> u64 {
         0
+    }
+
+    fn majority_time_ms(&self) -> Option<u64> {
+        Some(self.majority_ms.lock().unwrap_or(u64::MAX)).filter(|time_ms| *time_ms > 0)
     }
 }
 
@@ -364,10 +370,30 @@ async fn crash_is_a_note_and_a_clean_stop_is_nothing() {
     assert_eq!(assert_intact(&second).await.notes, [""; 0]);
     let third = cluster.start("a");
     assert_eq!(assert_intact(&third).await.notes.len(), 1);
+    let page = search(&[&third], of_user("alice")).await;
+    assert!(page.coverage.gaps[0].contains("crashed"));
     seal_each(&third, 2..3).await;
     assert!(assert_intact(&third).await.notes[0].contains("crashed"));
     assert_eq!(find(&[&third], of_user("alice")).await, numbered(0..3));
     assert_eq!(cluster.keys(CHAINS).len(), 1);
+}
+
+#[tokio::test]
+async fn stop_that_cannot_close_the_chain_is_no_crash_if_nothing_is_lost() {
+    let cluster = Cluster::default();
+    let first = cluster.start("a");
+    seal_each(&first, 0..1).await;
+    let stop = first.clean_stop().unwrap();
+    // The second process crashes, which the stop of the first does not explain.
+    for notes in 0..2 {
+        let next = cluster.start("a");
+        next.add_clean_stop(stop.clone());
+        assert_eq!(assert_intact(&next).await.notes.len(), notes);
+        seal_each(&next, 0..1).await;
+        assert_eq!(assert_intact(&next).await.notes.len(), notes);
+        put(&next, "alice", "lost");
+        assert_eq!(next.clean_stop(), None);
+    }
 }
 
 #[tokio::test]
@@ -440,6 +466,42 @@ async fn records_of_a_dead_node_expire_without_an_alarm() {
     assert_eq!(assert_intact(&live).await.records, 0);
     assert_eq!(cluster.keys(SEGMENTS), [""; 0]);
     assert!(cluster.manifest().1.shares.is_empty());
+}
+
+#[tokio::test]
+async fn clock_that_is_ahead_of_the_majority_removes_nothing() {
+    let cluster = Cluster::default();
+    let node = cluster.start("a");
+    seal_each(&node, 0..3).await;
+    cluster.elapsed_ms.fetch_add(365 * DAY_MS, Relaxed);
+    for (majority_ms, records) in [(0, 3), (20_001 * DAY_MS, 3), (20_011 * DAY_MS, 0)] {
+        *cluster.storage.majority_ms.lock() = Some(majority_ms);
+        node.apply_retention(true).await.unwrap();
+        assert_eq!(assert_intact(&node).await.records, records);
+    }
+}
+
+#[tokio::test]
+async fn search_of_a_period_without_recording_shows_a_gap() {
+    let cluster = Cluster::default();
+    let node = cluster.start("a");
+    for is_enabled in [false, true] {
+        cluster.elapsed_ms.fetch_add(DAY_MS, Relaxed);
+        node.recorder.configure(Settings {
+            is_enabled,
+            ..node.recorder.settings()
+        });
+    }
+    seal_each(&node, 0..1).await;
+    for (day, gaps) in [(20_000, 0), (20_001, 1), (20_003, 0)] {
+        let query = Query {
+            since_ms: day * DAY_MS,
+            until_ms: Some(day * DAY_MS + DAY_MS / 2),
+            ..of_user("alice")
+        };
+        assert_eq!(search(&[&node], query).await.coverage.gaps.len(), gaps);
+    }
+    assert!(assert_intact(&node).await.notes[0].contains("was off"));
 }
 
 #[tokio::test]

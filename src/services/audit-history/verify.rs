@@ -8,7 +8,7 @@ use futures_util::future::BoxFuture;
 use crate::block::{Block, BlockInfo, Link};
 use crate::manifest::{Cause, Manifest};
 use crate::segment::{SEGMENTS, SegmentInfo};
-use crate::status::{LIST_LEN_MAX, NodeReports, describe_segment};
+use crate::status::{LIST_LEN_MAX, NodeReports, describe_segment, describe_unclosed};
 use crate::storage::{Listed, list_all};
 use crate::{Error, History, compute, format_time};
 
@@ -97,7 +97,6 @@ impl History {
             expected.insert(chain.unwrap_or_default().to_owned(), 0);
         };
         list_all(&*self.storage, SEGMENTS, &mut visit).await?;
-        let mut confirmed = BTreeSet::new();
         for (node, report) in reports {
             let Ok(report) = report else {
                 let note = format!("{node} is unreachable, and cannot confirm its latest records");
@@ -107,7 +106,14 @@ impl History {
             result.notes.extend(report.gaps.iter().cloned());
             if let Some(head) = &report.head {
                 expected.insert(head.chain.clone(), head.batches);
-                confirmed.insert(head.chain.as_str());
+            }
+            if !report.status.is_enabled {
+                push(&mut result.notes, format!("recording is off on {node}"));
+            }
+            if let Some(error) = &report.status.error {
+                let count = report.status.pending;
+                let note = format!("{node} has {count} records that it cannot store: {error}");
+                push(&mut result.notes, note);
             }
         }
         let cutoff_ms = self.cutoff_ms();
@@ -126,18 +132,15 @@ impl History {
                 let problem = format!("the records that {node} stored after {sealed} are missing");
                 push(&mut result.problems, problem);
             }
-            let is_recent = manifest.sealed_ms >= cutoff_ms;
-            if manifest.is_open && is_recent && !confirmed.contains(chain.name.as_str()) {
-                let note = format!(
-                    "{node} has not reported a clean stop; if it crashed after {sealed}, the \
-                     records of its last seconds may be missing"
-                );
+            if manifest.sealed_ms >= cutoff_ms
+                && let Some(note) = describe_unclosed(&chain.name, &manifest, reports)
+            {
                 push(&mut result.notes, note);
             }
             for gap in manifest.gaps.iter().filter(|gap| gap.to_ms >= cutoff_ms) {
                 let list = match gap.cause() {
                     Cause::Rollback => &mut result.problems,
-                    Cause::Crash | Cause::Overflow => &mut result.notes,
+                    Cause::Crash | Cause::Overflow | Cause::Off => &mut result.notes,
                 };
                 push(list, gap.describe(node));
             }

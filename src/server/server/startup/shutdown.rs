@@ -36,7 +36,7 @@ pub(super) async fn close(started: &StartedNode, node: &LocalNode, tasks: &TaskR
     let (topology, sources) = (&node.topology, &node.sources);
     node.usage_history.flush().await;
     tasks.stop(Phase::Work).await;
-    if let Err(error) = audit_history::flush(node).await {
+    if let Err(error) = audit_history::close(node).await {
         let records = node.audit_history.node_status().pending;
         tracing::info!(records, %error, "failed to store the last records of the audit history");
     }
