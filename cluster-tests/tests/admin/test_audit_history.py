@@ -120,6 +120,28 @@ def test_denials_and_admin_changes_are_recorded_without_secrets(server):
     assert not [it for it in (PASSWORD, SECRET, session["secret"], session["token"], "canary-token") if it in text]
 
 
+def test_secret_key_in_place_of_the_access_key_is_neither_stored_nor_logged():
+    with Server(drives=1) as server:
+        bucket, user = server.bucket(), "a-user-with-a-name-of-some-length"
+        admin(server).user_add(user, SECRET)
+        for typed in ("wJalrXUtnFEMIxK7MDENGxbPxRfiCYEXAMPLEKEY", "wJalrXUtnFEMI/K7MDENG/bPxRfiCYEXAMPLEKEY", user):
+            assert server.signed_request("GET", f"/{bucket}/k", user=typed, secret="wrong-secret")[0] == 403
+        admin(server).user_disable(user)
+        assert server.signed_request("GET", f"/{bucket}/k", user=user, secret=SECRET)[0] == 403
+        assert [it["accessKey"] for it in find(server, 4, kind="denied")] == ["wJal…", "wJal…", user, user]
+        assert 'name="wJal…"' in server.log.read_text() and "wJalr" not in server.log.read_text()
+
+
+def test_search_for_the_deletion_of_a_key_on_one_day_names_a_forced_deletion_of_its_bucket(server):
+    bucket = server.bucket()
+    server.client().put_object(Bucket=bucket, Key="k")
+    assert server.signed_request("DELETE", f"/{bucket}", headers={"x-minio-force-delete": "true"})[0] == 204
+    day = find(server, 3, bucket=bucket)[-1]["time"][:10]
+    filters = "--kind", "delete", "--since", day, "--until", day
+    code, _, warnings = client(server).run("admin", "audit", "search", f"{ALIAS}/{bucket}/k", *filters)
+    assert code == 0 and f"DeleteBucket  OK  {bucket}/  user={USER}" in warnings, warnings
+
+
 def test_history_needs_its_own_permission_and_valid_filters(server):
     auditor = new_policy(server, {"Effect": "Allow", "Action": ["admin:ReadAuditHistory"]})
     everything = new_policy(server, statement("Allow", ["s3:*"], "*"))
@@ -148,7 +170,7 @@ def test_records_survive_a_stop_and_a_crash_and_are_encrypted():
         server.kill()
         server.start()
         assert len(search(server, bucket=bucket)) == 3
-        assert len(assert_intact(server)["notes"]) == 1
+        assert len(assert_intact(server)["notes"]) == len(search_page(server)["coverage"]["gaps"]) == 1
 
 
 def test_flood_loses_only_its_own_records_and_all_expire():
@@ -175,3 +197,5 @@ def test_turning_the_history_off_is_its_last_record():
         wait_until("recording is off", lambda: search_page(server)["coverage"]["disabledNodes"])
         server.bucket()
         assert "history=off" in search(server)[-1]["detail"]
+        admin(server).config_set("audit", {"history": "on"})
+        wait_until("the gap is shown", lambda: "recording was off" in str(search_page(server)["coverage"]["gaps"]))

@@ -64,7 +64,7 @@ pub(crate) fn parse_time(text: &str) -> Result<Timestamp, &'static str> {
     parse_rewind(text, now())
 }
 
-fn parse_start_time(text: &str) -> Result<Timestamp, &'static str> {
+pub(crate) fn parse_start_time(text: &str) -> Result<Timestamp, &'static str> {
     parse_printed_time(text).map_or_else(|| parse_time(text), Ok)
 }
 

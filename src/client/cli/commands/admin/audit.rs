@@ -8,7 +8,7 @@ use s3_types::iso8601;
 use serde_json::json;
 use types::Timestamp;
 
-use crate::commands::undo::parse_time;
+use crate::commands::undo::{parse_start_time, parse_time};
 use crate::error::Error;
 use crate::output::{Output, format_size, format_table, one_line};
 use crate::session::Session;
@@ -52,11 +52,11 @@ pub(crate) struct SearchArgs {
     /// Only records of this kind.
     #[arg(long, value_parser = ["write", "delete", "bucket", "admin", "session", "denied"])]
     kind: Option<String>,
-    /// The earliest time: a date, or a duration before now such as 7d.
-    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    /// The earliest time: 2027-01-31 or 2027-01-31T12:00 in UTC, or a duration ago such as 7d.
+    #[arg(long, value_name = "TIME", value_parser = parse_start_time)]
     since: Option<Timestamp>,
-    /// The latest time.
-    #[arg(long, value_name = "TIME", value_parser = parse_time)]
+    /// The latest time. A date includes its whole day.
+    #[arg(long, value_name = "TIME", value_parser = parse_end_time)]
     until: Option<Timestamp>,
     /// The most records to show; 0 shows all.
     #[arg(long, default_value_t = 100)]
@@ -64,6 +64,10 @@ pub(crate) struct SearchArgs {
     /// Continue after the record with this ID.
     #[arg(long, value_name = "ID", value_parser = NonEmpty::new())]
     marker: Option<String>,
+}
+
+fn parse_end_time(text: &str) -> Result<Timestamp, &'static str> {
+    parse_time(&format!("{text}T23:59:59.999Z")).or_else(|_| parse_time(text))
 }
 
 impl AuditCommand {
@@ -111,6 +115,7 @@ impl SearchArgs {
             marker: self.marker,
             limit: None,
         };
+        let of_bucket = to_bucket_search(&request);
         let limit = if self.limit == 0 {
             u64::MAX
         } else {
@@ -140,6 +145,15 @@ impl SearchArgs {
         };
         coverage.unreachable_nodes = unreachable;
         let mut warnings = describe_omissions(&coverage);
+        if let Some(of_bucket) = of_bucket {
+            let changes = client.call(of_bucket).await?.records;
+            for record in changes.iter().filter(|it| is_bucket_deletion(it)) {
+                let line = one_line(format_record(record));
+                warnings.push(format!(
+                    "the bucket was deleted, with any objects in it: {line}"
+                ));
+            }
+        }
         warnings.extend(request.marker.map(|marker| {
             format!("there may be older records: add `--marker {marker}`, or `--limit 0` for all")
         }));
@@ -149,9 +163,34 @@ impl SearchArgs {
         if !session.output.json {
             let summary = format!("Found: {shown}. {}", describe_period(&coverage));
             session.output.print_line(summary)?;
+            if shown == 0 && request.key.is_some() {
+                let hint = "Only this exact key was searched. For a prefix, add --recursive.";
+                session.output.print_line(hint)?;
+            }
         }
         check_readable(&unreadable, session)
     }
+}
+
+/// Returns the search for changes of the bucket, if `request` looks for deletions of keys. The
+/// forced deletion of a bucket leaves no record for each key.
+fn to_bucket_search(request: &SearchAudit) -> Option<SearchAudit> {
+    let has_keys = request.key.is_some() || request.prefix.is_some();
+    let is_wanted = request
+        .kind
+        .as_deref()
+        .map_or(has_keys, |it| it == "delete");
+    (is_wanted && request.bucket.is_some()).then(|| SearchAudit {
+        key: None,
+        prefix: None,
+        kind: Some("bucket".to_owned()),
+        limit: u32::try_from(PAGE_LEN_MAX).ok(),
+        ..request.clone()
+    })
+}
+
+fn is_bucket_deletion(record: &AuditRecord) -> bool {
+    record.operation == "DeleteBucket" && record.error.is_empty()
 }
 
 /// Fails if stored records could not be read, because the result is then incomplete.
@@ -223,6 +262,7 @@ fn format_record(record: &AuditRecord) -> String {
         ("via", &record.via),
         (version, &record.version_id),
         ("source", &record.source),
+        ("action", &record.action),
         ("request", &record.request_id),
     ] {
         if !value.is_empty() {
@@ -292,6 +332,14 @@ fn format_verification(result: &AuditVerification) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn end_of_a_period_includes_its_whole_day() {
+        let end = |text| iso8601(parse_end_time(text).unwrap());
+        assert_eq!(end("2027-01-05"), "2027-01-05T23:59:59.999Z");
+        assert_eq!(end("2027.01.05T12:00"), "2027-01-05T12:00:00.000Z");
+        assert!(parse_end_time("7d").is_ok() && parse_end_time("tuesday").is_err());
+    }
 
     #[test]
     fn claimed_access_key_is_not_shown_as_a_user() {
