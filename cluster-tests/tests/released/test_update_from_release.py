@@ -19,15 +19,18 @@ from harness.iam import admin_get_encrypted, new_user
 from harness.multipart import complete_upload, create_upload, upload_parts
 from harness.releases import UpdatableLab, output, version_of
 from harness.sts import assume
+from harness.usage import wait_for_exact_usage
 
 RELEASED = os.environ["RELEASED_BINARY"]
 
 
 class Deposits:
-    """Writes under one version what all later ones must serve: objects, a user, an upload and events."""
+    """Writes under one version what all later ones must serve: objects, a user, an upload, events and usage."""
 
     def __init__(self, lab, webhook):
         self.front, self.webhook, self.all = lab.front, webhook, []
+        self.versioned = self.front.bucket()
+        self.front.client().put_bucket_versioning(Bucket=self.versioned, VersioningConfiguration={"Status": "Enabled"})
 
     def add(self):
         s3 = self.front.client()
@@ -41,6 +44,10 @@ class Deposits:
             s3.put_object(Bucket=watched, Key=f"event-{number}")
         upload = create_upload(s3, watched, "upload")
         parts = upload_parts(s3, watched, "upload", upload, {1: body(watched, MIB)})
+        # The drives of the released version have no counter for noncurrent bytes.
+        for key in "shared", "shared", watched, watched:
+            s3.put_object(Bucket=self.versioned, Key=key, Body=body(key, 1000 + len(self.all)))
+        s3.delete_object(Bucket=self.versioned, Key=watched)
         self.all.append((bucket, digests, user, watched))
         self.open_upload = watched, "upload", upload, parts
 
@@ -52,6 +59,9 @@ class Deposits:
             reader = self.front.client(user=user, secret=SECRET)
             assert_equal(reader.get_object(Bucket=watched, Key="upload")["Body"].read(), body(watched, MIB), label)
             assert_equal(len(self.webhook.wait_for(watched, 5)), 5, label)
+        # The write shows that the counters go on, and that the figures are not those of the previous version.
+        self.front.client().put_object(Bucket=self.versioned, Key="shared", Body=label.encode())
+        wait_for_exact_usage(self.front, self.versioned, *(bucket for bucket, *_ in self.all))
 
 
 @contextlib.contextmanager
