@@ -9,7 +9,7 @@ import { href } from "../../router";
 import { may } from "../../session";
 import { Async, Button, Empty, Time, openDialog, useQuery } from "../../ui";
 import { PreviewDialog } from "../bulk/preview-dialog";
-import { cliPath, displayName } from "../objects/paths";
+import { cliPath, displayName, viewHref } from "../objects/paths";
 import { Coverage, DetailsButton, ExplainButton, Result, describeCaller } from "./record";
 
 const RECORDS_MAX = 20;
@@ -47,6 +47,7 @@ export function ObjectHistory({ object }: { object: ObjectRef }) {
       <PreviewDialog
         title={title}
         submitLabel={submitLabel}
+        successHref={viewHref({ version: undefined, asOf: undefined })}
         command={command("undo", flag, cliPath(bucket, key))}
         requests={buildRequests({ bucket, entries: [{ kind: "object", key }] }, action)}
       />,

@@ -1,6 +1,7 @@
 /** Searches the audit history. The filters and the page are in the URL. */
 import { History, ShieldCheck } from "lucide-preact";
 import { admin, adminLines } from "../../api/client";
+import { folderOf } from "../../api/objects";
 import type { AuditPage, AuditRecord, AuditVerification } from "../../api/schema";
 import {
   ALIAS,
@@ -146,7 +147,7 @@ function Filters() {
         command={fields.key && !filters.bucket ? undefined : line}
         onSubmit={() => navigate(searchHref(filters))}
       >
-        <div class="field-columns">
+        <div class="field-columns audit-filters">
           <BucketField {...bind("bucket")} />
           <TextField label="Key or prefix" {...bind("key")} />
           <TextField label="User or access key" {...bind("user")} />
@@ -166,8 +167,10 @@ function Filters() {
   );
 }
 
-function Subject({ record: { bucket, key, detail } }: { record: AuditRecord }) {
-  const prefix = key.slice(0, key.lastIndexOf("/") + 1);
+function Subject({ record: { bucket, key, detail, operation, via } }: { record: AuditRecord }) {
+  const prefix = folderOf(key);
+  if (operation === "SecurityToken") return <>{via === "console" ? "Sign-in" : "New session"}</>;
+  if (!bucket && !detail) return null;
   return (
     <div class="audit-text">
       {key ? (
@@ -196,12 +199,16 @@ function Records({ page }: { page: AuditPage }) {
         { header: "Time", cell: (record) => <Time value={record.time} exact /> },
         {
           header: "User",
-          cell: (record) => <div class="audit-text">{describeCaller(record)}</div>,
+          cell: (record) => (
+            <div class="audit-text">
+              {describeCaller(record)}
+              <div class="small muted">{record.address}</div>
+            </div>
+          ),
         },
         { header: "Operation", cell: (record) => visible(record.operation) },
         { header: "Subject", cell: (record) => <Subject record={record} /> },
         { header: "Result", cell: (record) => <Result record={record} /> },
-        { header: "Address", cell: (record) => record.address, optional: true },
         {
           header: "",
           cell: (record) => (
@@ -236,6 +243,10 @@ function StorageDialog() {
                 ["Retention", formatDuration(retentionSecs)],
               ]}
             />
+            <p class="muted">
+              Each user has a share for each class of record. At the size limit, the largest shares
+              lose their oldest records.
+            </p>
             <Table
               label="Largest shares"
               rows={shares}
