@@ -45,6 +45,10 @@ def test_first_page_shows_the_capacity_and_is_not_green_without_protection(conso
     expect(health).to_contain_text("not protected against a disk failure")
     expect(health.locator(".tone-ok")).to_have_count(0)
     console.audit("home-capacity")
+    console.goto("/cluster/map")
+    summary = console.region("Fault tolerance")
+    expect(summary).to_contain_text("No protection against the failure of the disk")
+    expect(summary.locator(".tone-ok")).to_have_count(0)
 
 
 def test_locate_tells_stored_deleted_and_missing_keys_apart(server, console):

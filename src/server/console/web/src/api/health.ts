@@ -21,12 +21,18 @@ export function fetchAdvisor(signal?: AbortSignal) {
 }
 
 /** Describes only drives and quorums. The advisor decides whether the deployment is healthy. */
-export function describeHealth(map: FaultMap) {
+export function describeHealth(map: FaultMap): { tone: Tone; label: string } {
   const drives = map.sets.flatMap((set) => set.drives);
-  if (map.status === "healthy" && drives.some((drive) => drive.state === "offline")) {
-    return { ...HEALTH.healthy, label: "All drives in use online" };
-  }
-  return HEALTH[map.status];
+  if (map.status !== "healthy") return HEALTH[map.status];
+  const { read, write, clusterState } = map.tolerance;
+  const toleratesDisk = [read, write, clusterState].every(
+    (margin) => margin && margin.drives >= Math.max(1, map.drivesPerDisk),
+  );
+  const { tone, label } = HEALTH.healthy;
+  return {
+    tone: toleratesDisk ? tone : "info",
+    label: drives.some((drive) => drive.state === "offline") ? "All drives in use online" : label,
+  };
 }
 
 /** Names a set as the command-line client does, which counts from 1. */

@@ -16,8 +16,8 @@ export function CapacityCard({ capacity }: { capacity: Capacity }) {
         <Stat label="Usable space" value={formatBytes(usableBytes)} hint="without parity" />
         <Stat
           label="Used"
-          value={`${formatBytes(usedBytes)} (${usedPercent}%)`}
-          hint="with reserves and other files"
+          value={formatBytes(usedBytes)}
+          hint={`${usedPercent}%, with reserves and other files`}
         />
         <Stat label="Free" value={formatBytes(freeBytes)} hint="until the first drive is full" />
         <Stat
