@@ -6,8 +6,12 @@ export interface ChartSpec {
   title: string;
   format: (value: number) => string;
   /** The first line is filled. `color` names a CSS variable. */
-  lines: { name: string; label: string; color?: string }[];
+  lines: { name: string; label: string; color?: string; isDashed?: boolean }[];
 }
+
+/** Formats a count so that it fits the axis, such as "15.4M". */
+export const formatNumber = (value: number) =>
+  value.toLocaleString(undefined, { maximumSignificantDigits: 3, notation: "compact" });
 
 /** The width and height of the SVG's coordinate system, which is stretched to fit. */
 const EXTENT = 1000;
@@ -19,18 +23,19 @@ function axisMaximum(peak: number, isBytes: boolean): number {
   return magnitude * ([1, 2, 4, 6].find((step) => step * magnitude >= peak) ?? 10);
 }
 
-/** Returns the SVG paths of a line and of the area below it. Both are interrupted at gaps. */
+/** Returns the SVG paths of a line, of the area below it, and of the lone values between gaps. */
 function tracePaths(values: (number | null)[], maximum: number) {
-  let [line, area] = ["", ""];
+  let [line, area, dots] = ["", "", ""];
   values.forEach((value, index) => {
     if (value === null) return;
     const x = (index / Math.max(1, values.length - 1)) * EXTENT;
     const point = `${x} ${EXTENT * (1 - value / maximum)}`;
     const [isFirst, isLast] = [values[index - 1] == null, values[index + 1] == null];
     line += `${isFirst ? `M${point}` : ""}L${point}`;
+    if (isFirst && isLast) dots += `M${point}L${point}`;
     area += `${isFirst ? `M${x} ${EXTENT}` : ""}L${point}${isLast ? `V${EXTENT}Z` : ""}`;
   });
-  return { line, area };
+  return { line, area, dots };
 }
 
 /** A time series chart. Its legend shows the values under the pointer, or else the latest ones. */
@@ -46,8 +51,9 @@ export function Chart({
 }) {
   const [cursor, setCursor] = useState<number | undefined>(undefined);
   const last = history.times.length - 1;
-  const series = lines.map(({ name, label, color = "accent" }) => ({
+  const series = lines.map(({ name, label, color = "accent", isDashed }) => ({
     label,
+    dash: isDashed ? "chart-dashed" : undefined,
     values: history.series[name] ?? [],
     style: { color: `var(--${color})` },
   }));
@@ -66,12 +72,12 @@ export function Chart({
     <section class="chart" aria-label={title}>
       <div class="chart-header">
         <h2>{title}</h2>
-        {series.map(({ label, values, style }) => {
+        {series.map(({ label, values, style, dash }) => {
           const value =
             cursor === undefined ? values.findLast((value) => value !== null) : values[cursor];
           return (
             <span class="chart-legend">
-              <i style={style} /> <span class="muted">{label}</span>{" "}
+              <i class={dash} style={style} /> <span class="muted">{label}</span>{" "}
               {value == null ? "–" : format(value)}
             </span>
           );
@@ -93,14 +99,15 @@ export function Chart({
         {[0, 0.5, 1].map((share) => (
           <path class="chart-grid" d={`M0 ${share * EXTENT}H${EXTENT}`} />
         ))}
-        {series.map(({ values, style }, index) => {
-          const { line, area } = tracePaths(values, maximum);
+        {series.map(({ values, style, dash }, index) => {
+          const { line, area, dots } = tracePaths(values, maximum);
           // A secondary line that is always zero would only hide the axis and the first line.
           return (
             (index === 0 || values.some(Boolean)) && (
-              <g style={style}>
+              <g class={dash} style={style}>
                 {index === 0 && <path class="chart-area" d={area} />}
                 <path class="chart-line" d={line} />
+                {dots && <path class="chart-dots" d={dots} />}
               </g>
             )
           );

@@ -7,7 +7,7 @@ import { formatBytes, formatDate } from "../../format";
 import { Async, Empty, Notice, useQuery } from "../../ui";
 import { Intro } from "../common/layout";
 import { Segmented } from "../common/segmented";
-import { Chart, type ChartSpec } from "./chart";
+import { Chart, type ChartSpec, formatNumber } from "./chart";
 
 const POINTS_MIN = 13;
 
@@ -18,8 +18,6 @@ const RANGES: Record<string, number> = {
   "24 hours": 86_400,
 };
 
-const formatNumber = (value: number) =>
-  value.toLocaleString(undefined, { maximumSignificantDigits: 3, notation: "compact" });
 const formatMs = (ms: number) => `${formatNumber(ms)} ms`;
 
 const CHARTS: ChartSpec[] = [

@@ -206,7 +206,7 @@ function Prefixes({ bucket, report }: { bucket: string; report: PrefixReport }) 
   });
   const versionColumns = [
     figure("Noncurrent", "noncurrent", (usage) => formatBytes(usage.noncurrentBytes), false),
-    figure("Versions", "versions", (usage) => formatCount(usage.noncurrentVersions)),
+    figure("Old versions", "versions", (usage) => formatCount(usage.noncurrentVersions)),
     figure("Markers", "markers", (usage) => formatCount(usage.deleteMarkers)),
   ];
   const hasVersions =

@@ -1,11 +1,12 @@
 import { admin } from "../../api/client";
 import type { UsageDay, UsageReport } from "../../api/schema";
-import { formatBytes, formatCount } from "../../format";
+import { formatBytes } from "../../format";
 import { Async, useQuery } from "../../ui";
-import { Chart, type ChartSpec } from "../activity/chart";
+import { Chart, type ChartSpec, formatNumber } from "../activity/chart";
 import type { View } from "./view";
 
-const formatWhole = (count: number) => formatCount(Math.round(count * 10) / 10);
+/** The days before the first record are left out, but at least this many days remain. */
+const CHARTED_DAYS_MIN = 31;
 
 const CHARTS: ChartSpec[] = [
   {
@@ -14,26 +15,26 @@ const CHARTS: ChartSpec[] = [
     lines: [
       { name: "currentBytes", label: "Current" },
       { name: "noncurrentBytes", label: "Noncurrent", color: "text" },
-      { name: "uploadBytes", label: "Open uploads", color: "muted" },
+      { name: "uploadBytes", label: "Open uploads", color: "text", isDashed: true },
     ],
   },
   {
     title: "Objects",
-    format: formatWhole,
+    format: formatNumber,
     lines: [
       { name: "currentObjects", label: "Current" },
       { name: "noncurrentObjects", label: "Noncurrent", color: "text" },
-      { name: "uploads", label: "Open uploads", color: "muted" },
+      { name: "uploads", label: "Open uploads", color: "text", isDashed: true },
     ],
   },
   {
     title: "Requests per day",
-    format: formatWhole,
+    format: formatNumber,
     lines: [
       { name: "reads", label: "Reads" },
       { name: "writes", label: "Writes", color: "text" },
-      { name: "lists", label: "Lists", color: "muted" },
-      { name: "deletes", label: "Deletes", color: "border-strong" },
+      { name: "lists", label: "Lists", isDashed: true },
+      { name: "deletes", label: "Deletes", color: "text", isDashed: true },
     ],
   },
   {
@@ -47,7 +48,9 @@ const CHARTS: ChartSpec[] = [
 ];
 
 /** A figure that was not recorded becomes a gap in its line. */
-function toSeries(days: UsageDay[]) {
+function toSeries(period: UsageDay[]) {
+  const first = period.findIndex((day) => day.stored ?? day.requests);
+  const days = period.slice(Math.max(0, Math.min(first, period.length - CHARTED_DAYS_MIN)));
   const figures = days.map((day) => new Map(Object.entries({ ...day.stored, ...day.requests })));
   const names = CHARTS.flatMap(({ lines }) => lines.map(({ name }) => name));
   return {

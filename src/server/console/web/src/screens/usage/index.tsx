@@ -1,4 +1,5 @@
 import { ChartColumn, Download } from "lucide-preact";
+import { useEffect, useRef } from "preact/hooks";
 import { admin, adminText } from "../../api/client";
 import type { UsageReport, UsageRow } from "../../api/schema";
 import { formatBytes, formatCount, plural, visible } from "../../format";
@@ -86,11 +87,24 @@ export default function Usage() {
   );
 }
 
+/** Lists days of one month, given as `YYYY-MM-DD`, such as "1–9, 14". */
+function formatDays(days: string[]): string {
+  const numbers = days.map((day) => Number(day.slice(8)));
+  const starts = numbers.filter((day) => !numbers.includes(day - 1));
+  const ends = numbers.filter((day) => !numbers.includes(day + 1));
+  return starts.map((day, at) => (day === ends[at] ? day : `${day}–${ends[at]}`)).join(", ");
+}
+
 function Report({ view, report }: { view: View; report: UsageReport }) {
   const { by, name, value, tag } = view;
   const { firstDay, lastDay, missingDays, warnings } = report.coverage;
   const keys = new Set(by === "tag" ? report.rows.map((row) => row.name) : []);
   if (tag) keys.add(tag);
+  // The row that selects the charts can be far below them.
+  const heading = useRef<HTMLDivElement>(null);
+  useEffect(() => {
+    if (name !== undefined) heading.current?.scrollIntoView({ block: "nearest" });
+  }, [name, value, view.id]);
   return (
     <>
       {warnings.map((warning) => (
@@ -98,7 +112,7 @@ function Report({ view, report }: { view: View; report: UsageReport }) {
           {warning}
         </Notice>
       ))}
-      <div class="intro">
+      <div class="intro" ref={heading}>
         <h2>{name === undefined ? "All buckets" : rowLabel(by, { name, value: value ?? null })}</h2>
         <div class="row">
           {name !== undefined && <Button href={viewHref(NO_ROW)}>Show all</Button>}
@@ -115,7 +129,7 @@ function Report({ view, report }: { view: View; report: UsageReport }) {
         <p class="muted">
           The report covers {firstDay} to {lastDay}.
           {missingDays.length > 0 &&
-            ` Its averages omit ${plural(missingDays.length, "day")} without a sample: ${missingDays.map((day) => day.slice(8)).join(", ")}.`}
+            ` Its averages omit ${plural(missingDays.length, "day")} without a sample: ${formatDays(missingDays)}.`}
         </p>
         {keys.size > 0 && (
           <select
@@ -135,7 +149,7 @@ function Report({ view, report }: { view: View; report: UsageReport }) {
       </div>
       <Table
         label="Usage"
-        rows={report.rows}
+        rows={report.rows.toSorted((a, b) => (b.averageBytes ?? 0) - (a.averageBytes ?? 0))}
         rowKey={(row) => JSON.stringify([row.name, row.value, row.id])}
         search={(row) => rowLabel(by, row)}
         empty={<Empty icon={ChartColumn} title="Nothing was recorded in this month" />}

@@ -18,6 +18,7 @@ import {
   Empty,
   FormDialog,
   IconButton,
+  Status,
   Table,
   TextField,
   confirmAction,
@@ -39,13 +40,15 @@ function describeQuota({ size, objects }: Partial<TagQuota>): string {
   });
 }
 
-function formatUse(
+function renderUse(
   used: number | undefined,
   limit: number | null | undefined,
   format: (value: number) => string,
-): string {
+) {
   const amount = used === undefined ? "Unknown" : format(used);
-  return limit ? `${amount} of ${format(limit)}` : amount;
+  if (!limit) return amount;
+  const text = `${amount} of ${format(limit)}`;
+  return used !== undefined && used >= limit ? <Status tone="warning">Full: {text}</Status> : text;
 }
 
 export function TagQuotas() {
@@ -77,11 +80,11 @@ export function TagQuotas() {
               { header: "Buckets", cell: (row) => formatCount(row.buckets), optional: true },
               {
                 header: "Size",
-                cell: (row) => formatUse(row.used?.size, row.quota.size, formatBytes),
+                cell: (row) => renderUse(row.used?.size, row.quota.size, formatBytes),
               },
               {
-                header: "Objects",
-                cell: (row) => formatUse(row.used?.objects, row.quota.objects, formatCount),
+                header: "Versions and uploads",
+                cell: (row) => renderUse(row.used?.objects, row.quota.objects, formatCount),
               },
               {
                 header: "",
@@ -178,7 +181,12 @@ function QuotaDialog(props: { tag?: string; shown?: Stored<TagQuota> }) {
         />
       )}
       <TextField label="Size limit in GiB" {...limit} step="any" {...bind("gibibytes")} />
-      <TextField label="Object limit" {...limit} {...bind("objects")} />
+      <TextField
+        label="Object limit"
+        hint="Counts every version, delete marker and open upload."
+        {...limit}
+        {...bind("objects")}
+      />
     </FormDialog>
   );
 }
