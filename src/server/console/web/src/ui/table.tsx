@@ -141,11 +141,18 @@ export function Table<Row>(props: TableProps<Row>) {
           <tbody>
             {matches.slice(start, end).map((row) => (
               <tr key={rowKey(row)}>
-                {columns.map((column) => (
-                  <td class={columnClass(column)} data-label={column.header}>
-                    {column.cell(row)}
-                  </td>
-                ))}
+                {columns.map((column) => {
+                  const content = column.cell(row);
+                  return (
+                    <td
+                      class={columnClass(column)}
+                      data-label={column.header}
+                      data-blank={content === "–" || undefined}
+                    >
+                      {content}
+                    </td>
+                  );
+                })}
               </tr>
             ))}
           </tbody>
