@@ -43,7 +43,8 @@ def test_first_page_shows_the_capacity_and_is_not_green_without_protection(conso
     expect(capacity).to_contain_text(re.compile("Too little history|the last"))
     health = console.region("Cluster health")
     expect(health).to_contain_text("not protected against a disk failure")
-    expect(health.locator(".tone-ok")).to_have_count(0)
+    # The stones of the ring stay green: each is a drive that is online.
+    expect(health.locator(".status.tone-ok")).to_have_count(0)
     console.audit("home-capacity")
     console.goto("/cluster/map")
     summary = console.region("Fault tolerance")

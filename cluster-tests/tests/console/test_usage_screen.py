@@ -41,13 +41,24 @@ def test_usage_is_charted_and_downloaded_and_a_user_sees_only_their_own(server, 
     expect(tenant.row(foreign)).to_have_count(0)
 
 
-def test_tag_quota_is_added_and_removed(console):
+def test_tag_quota_is_added_shown_as_full_and_removed(server, console):
+    s3, bucket = server.client(), server.bucket()
+    s3.put_bucket_tagging(Bucket=bucket, Tagging={"TagSet": [{"Key": "team", "Value": "web"}]})
+    s3.put_object(Bucket=bucket, Key="k")
     console.goto("/usage")
     console.click("Add tag quota")
     console.page.get_by_label("Tag", exact=True).fill("team=web")
     console.page.get_by_label("Size limit in GiB").fill("1.5")
+    console.page.get_by_label("Object limit").fill("1")
     console.click("Save quota")
     expect(console.row("team=web")).to_contain_text("of 1.5 GiB")
+
+    def count_objects():
+        return (admin_request(server, "GET", "tag-quotas")[0].get("used") or {}).get("objects")
+
+    wait_until("the object is counted", count_objects, 60)
+    console.page.reload()
+    expect(console.row("team=web")).to_contain_text("Full: 1 of 1")
     console.click("Remove the quota of team=web")
     console.click("Remove quota")
     console.expect_text("No tag has a quota")
