@@ -124,6 +124,7 @@ def test_a_rebuild_keeps_its_total_and_is_shown_as_finished_beside_a_rotation(op
         expect(console.row("rebuild")).to_contain_text(f"0 of about {ITEMS}")
         console.goto("/cluster/heal")
         console.expect_text(f"0 of about {ITEMS} keys")
+        console.expect_text("Healing is paused")
 
         job.control("resume")
         job.wait_finished("rebuild")

@@ -1,7 +1,7 @@
 import { Gauge, Pause, Play } from "lucide-preact";
 import { admin } from "../../api/client";
 import type { ControlChange, JobKind, JobList, JobStatus } from "../../api/schema";
-import { ALIAS, command, formatCount, formatDuration, visible } from "../../format";
+import { ALIAS, command, formatCount, formatDuration, formatSentence, visible } from "../../format";
 import { may } from "../../session";
 import {
   Async,
@@ -105,7 +105,7 @@ export function BackgroundJobs() {
           </Intro>
           {Object.entries(list.unreachable).map(([node, reason]) => (
             <Notice key={node} tone="warning" title={`The jobs of ${node} are unknown`}>
-              {reason}
+              {formatSentence(reason)}
             </Notice>
           ))}
           <Table

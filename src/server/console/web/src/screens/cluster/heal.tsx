@@ -2,6 +2,7 @@ import { Wrench } from "lucide-preact";
 import { admin } from "../../api/client";
 import type { BackgroundHealStatus } from "../../api/schema";
 import { formatCount, plural } from "../../format";
+import { href } from "../../router";
 import { Async, Button, Card, Meter, Notice, Status, openDialog, useQuery } from "../../ui";
 import { formatJobProgress } from "../common/job-progress";
 import { Intro } from "../common/layout";
@@ -46,7 +47,7 @@ function Rebuilds({ status }: { status: BackgroundHealStatus }) {
       {healing.length === 0 && (
         <Status tone={failed ? "neutral" : "ok"}>No drive is being rebuilt</Status>
       )}
-      <FinishedRebuilds />
+      <RebuildJobs />
       {healing.map(({ endpoint, heal_info: progress }) => (
         <div key={endpoint}>
           <div class="intro">
@@ -69,14 +70,23 @@ function Rebuilds({ status }: { status: BackgroundHealStatus }) {
   );
 }
 
-/** Lists each node's last rebuild, if that has finished. */
-function FinishedRebuilds() {
+/** Reports a pause of healing, and each node's last rebuild if that has finished. */
+function RebuildJobs() {
   const { data } = useQuery((signal) => admin("GET", "jobs", { signal }), [], POLLING);
+  const nodes = Object.entries(data?.nodes ?? {}).map(([node, groups]) => ({
+    node,
+    jobs: groups.find(({ kind }) => kind === "heal")?.jobs ?? [],
+  }));
   return (
     <>
-      {Object.entries(data?.nodes ?? {}).map(([node, groups]) => {
-        const jobs = groups.find(({ kind }) => kind === "heal")?.jobs;
-        const job = jobs?.find(({ target, isFinished }) => target === "rebuild" && isFinished);
+      {nodes.some(({ jobs }) => jobs.some(({ state }) => state === "paused")) && (
+        <Notice tone="warning" title="Healing is paused">
+          No drive is rebuilt until you resume it under{" "}
+          <a href={href("activity/background")}>Background jobs</a>.
+        </Notice>
+      )}
+      {nodes.map(({ node, jobs }) => {
+        const job = jobs.find(({ target, isFinished }) => target === "rebuild" && isFinished);
         return (
           job && (
             <div key={node} class="intro">

@@ -56,7 +56,11 @@ function HealthCard({ map, report }: { map: FaultMap; report?: AdvisorReport }) 
         )}
         <div>
           <Status tone={tone}>{label}</Status>
-          <p>{report?.healthy === false ? `Fault tolerance: ${map.summary}` : map.summary}</p>
+          <p>
+            {report?.healthy === false && map.status === "healthy"
+              ? `Fault tolerance: ${map.summary}`
+              : map.summary}
+          </p>
         </div>
       </a>
       <Stat
