@@ -15,6 +15,8 @@ const FIELDS: [RegExp, string][] = [
     'use "Remove as destroyed"',
   ],
   [/--force(?= is only for destroyed)/, '"Remove as destroyed"'],
+  // The reader may be the administrator.
+  [/ask an administrator to raise/, "raise the deployment's setting"],
   [/run the command with the sarsen client and --yes/, "open this dialog again"],
 ];
 
