@@ -170,11 +170,11 @@ def test_counts_of_a_stopped_node_stay_and_its_absence_is_reported():
 
         last.stop()
 
-        def report():
-            return ask(first, "report")
+        def warnings(node):
+            return " ".join(ask(node, "report")["coverage"]["warnings"])
 
-        wait_until("the node is missed", lambda: last.address in " ".join(report()["coverage"]["warnings"]))
+        wait_until("the node is missed", lambda: last.address in warnings(first))
         assert rows(first)[bucket]["requests"]["writes"] == 3
         lab.start(last)
-        wait_until("all nodes respond", lambda: not report()["coverage"]["warnings"])
+        wait_until("all nodes respond", lambda: not warnings(first) and not warnings(last))
         assert rows(last)[bucket]["requests"]["writes"] == 3
