@@ -4,7 +4,6 @@
 mod collector;
 mod drives;
 mod groups;
-mod history;
 mod metrics;
 mod slot_bytes;
 mod tags;
@@ -20,7 +19,6 @@ pub use collector::run_collector;
 use drive::{ObjectDistribution, UsageCounters};
 pub use drives::{report_drive_usage, run_full_counts};
 use futures_util::future::BoxFuture;
-pub use history::record_history;
 use proto::admin::{BucketTotals, BucketUsageRequest, BucketUsageResponse};
 use s3_api::ScannedUsage;
 use serde::{Deserialize, Serialize};
@@ -272,7 +270,7 @@ impl UsageSnapshot {
     }
 
     /// Returns what a bucket stores, by kind.
-    fn stored(&self, bucket: BucketId) -> StoredUsage {
+    pub(crate) fn stored(&self, bucket: BucketId) -> StoredUsage {
         let id = bucket.as_u64();
         let [objects, _, delete_markers, bytes] =
             self.buckets.get(&id).copied().unwrap_or_default();

@@ -55,3 +55,4 @@ pub mod startup;
 pub mod status_log;
 pub mod stored_parity;
 pub mod streaming;
+pub mod usage_samples;

@@ -17,9 +17,7 @@ use server_host::tasks::{Phase, TaskGroup, TaskRegistry};
 use server_http::listen::Caller;
 use server_import::Importer;
 use server_node::argument_sync::follow_arguments;
-use server_node::bucket_usage::{
-    UsageSnapshot, follow_leader, record_history, run_collector, run_full_counts,
-};
+use server_node::bucket_usage::{UsageSnapshot, follow_leader, run_collector, run_full_counts};
 use server_node::initial_buckets::watch_bucket_directories;
 use server_node::join_audit::JoinAudit;
 use server_node::keyring::spawn_key_tasks;
@@ -28,6 +26,7 @@ use server_node::maintenance_context::ClusterConditions;
 use server_node::parity_guard::record_parity;
 use server_node::startup::{StartedNode, StartupContext};
 use server_node::stored_parity::track_stored_parity;
+use server_node::usage_samples::record_history;
 use server_node::{
     audit_history, ca_rotation, capacity, drive_space, metrics_sampler, rate_limits, rebuild,
     reprotection, root_credential, status_log,
