@@ -142,7 +142,7 @@ impl Cluster {
         let to_dyn = |drive: &MemoryDrive| Arc::new(drive.clone()) as Arc<dyn Drive>;
         let all: Vec<_> = drives.iter().map(to_dyn).collect();
         let secret = ClusterSecret::generate().unwrap();
-        let config = ClusterStateConfig::single_node(all.clone(), secret, 1);
+        let config = ClusterStateConfig::single_node(all.clone(), secret, NodeId::new(1));
         let state = ClusterState::open(config).await.unwrap();
         state.wait_ready(Duration::from_secs(10)).await.unwrap();
         let layout = layout::Layout::new(4, 2, [NodeId::new(1); 4]);
