@@ -136,10 +136,10 @@ def test_search_for_the_deletion_of_a_key_on_one_day_names_a_forced_deletion_of_
     bucket = server.bucket()
     server.client().put_object(Bucket=bucket, Key="k")
     assert server.signed_request("DELETE", f"/{bucket}", headers={"x-minio-force-delete": "true"})[0] == 204
-    day = find(server, 3, bucket=bucket)[-1]["time"][:10]
+    day = find(server, 1, bucket=bucket, kind="delete")[0]["time"][:10]
     filters = "--kind", "delete", "--since", day, "--until", day
-    code, _, warnings = client(server).run("admin", "audit", "search", f"{ALIAS}/{bucket}/k", *filters)
-    assert code == 0 and f"DeleteBucket  OK  {bucket}/  user={USER}" in warnings, warnings
+    text = client(server)("admin", "audit", "search", f"{ALIAS}/{bucket}/k", *filters)
+    assert f"DeleteBucket  OK  {bucket}/k  user={USER}" in text, text
 
 
 def test_history_needs_its_own_permission_and_valid_filters(server):

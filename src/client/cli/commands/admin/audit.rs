@@ -115,7 +115,6 @@ impl SearchArgs {
             marker: self.marker,
             limit: None,
         };
-        let of_bucket = to_bucket_search(&request);
         let limit = if self.limit == 0 {
             u64::MAX
         } else {
@@ -145,15 +144,6 @@ impl SearchArgs {
         };
         coverage.unreachable_nodes = unreachable;
         let mut warnings = describe_omissions(&coverage);
-        if let Some(of_bucket) = of_bucket {
-            let changes = client.call(of_bucket).await?.records;
-            for record in changes.iter().filter(|it| is_bucket_deletion(it)) {
-                let line = one_line(format_record(record));
-                warnings.push(format!(
-                    "the bucket was deleted, with any objects in it: {line}"
-                ));
-            }
-        }
         warnings.extend(request.marker.map(|marker| {
             format!("there may be older records: add `--marker {marker}`, or `--limit 0` for all")
         }));
@@ -170,27 +160,6 @@ impl SearchArgs {
         }
         check_readable(&unreadable, session)
     }
-}
-
-/// Returns the search for changes of the bucket, if `request` looks for deletions of keys. The
-/// forced deletion of a bucket leaves no record for each key.
-fn to_bucket_search(request: &SearchAudit) -> Option<SearchAudit> {
-    let has_keys = request.key.is_some() || request.prefix.is_some();
-    let is_wanted = request
-        .kind
-        .as_deref()
-        .map_or(has_keys, |it| it == "delete");
-    (is_wanted && request.bucket.is_some()).then(|| SearchAudit {
-        key: None,
-        prefix: None,
-        kind: Some("bucket".to_owned()),
-        limit: u32::try_from(PAGE_LEN_MAX).ok(),
-        ..request.clone()
-    })
-}
-
-fn is_bucket_deletion(record: &AuditRecord) -> bool {
-    record.operation == "DeleteBucket" && record.error.is_empty()
 }
 
 /// Fails if stored records could not be read, because the result is then incomplete.
