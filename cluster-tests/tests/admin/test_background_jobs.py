@@ -8,6 +8,7 @@ import pytest
 from harness import SECRET, Server, layout, wait_until
 from harness.admin_api import admin_request
 from harness.advisor import wait_for_findings
+from harness.audit import search
 from harness.cluster.lab import Lab
 from harness.healing import PUBLIC_METRICS, run_census, wait_healed, wipe_drive
 from harness.iam import new_policy, new_user
@@ -212,6 +213,11 @@ def test_commands_control_jobs(server):
         wait_until(f"the effect of {arguments}", lambda expected=expected: scrub_row() == expected)
     assert client.records("admin", "jobs", "ls", "site")[0]["budgetPercent"] == 100
     client.assert_fails("heal-queue, manual-heal", "admin", "jobs", "pause", "site", "srcub")
+    changes = ["pause job scrub", "resume job scrub", "speed of job scrub: 30%", "budget of jobs: default"]
+    wait_until(
+        "the audit history names each change",
+        lambda: all(change in json.dumps(search(server, kind="admin")) for change in changes),
+    )
 
 
 @pytest.mark.parametrize(

@@ -4,8 +4,9 @@
 
 use std::collections::BTreeSet;
 
+use admin_types::jobs::ControlChange;
 use cluster_state::{
-    AssignMode, BucketSetting, BulkChange, Command, IdentityChange, PolicyTarget,
+    AssignMode, BucketSetting, BulkChange, Command, IdentityChange, JobsChange, PolicyTarget,
     ReplicationChange, SettingsChange, State,
 };
 use settings::Settings;
@@ -38,6 +39,7 @@ pub(super) fn describe(command: &Command, before: &State) -> Option<String> {
             ),
             _ => return None,
         },
+        Command::Jobs(JobsChange::Control(change)) => describe_job_control(*change),
         Command::SetBucketQuota { name, quota } => {
             format!("set quota of bucket {name}: size={}", limit(*quota))
         }
@@ -68,6 +70,19 @@ pub(super) fn describe(command: &Command, before: &State) -> Option<String> {
         ),
         _ => return None,
     })
+}
+
+fn describe_job_control(change: ControlChange) -> String {
+    let value =
+        |percent: Option<u32>| percent.map_or_else(|| "default".to_owned(), |it| format!("{it}%"));
+    match change {
+        ControlChange::Pause { job } => format!("pause job {job}"),
+        ControlChange::Resume { job } => format!("resume job {job}"),
+        ControlChange::Speed { job, percent } => {
+            format!("set speed of job {job}: {}", value(percent))
+        }
+        ControlChange::Budget { percent } => format!("set budget of jobs: {}", value(percent)),
+    }
 }
 
 fn describe_identity(change: &IdentityChange) -> Option<String> {
