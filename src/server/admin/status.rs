@@ -153,7 +153,7 @@ async fn services(admin: &ClusterAdmin, ctx: &AdminContext) -> Services {
 fn node_info(node: &Node, addresses: &BTreeMap<NodeId, String>) -> NodeInfo {
     let report = node.status.as_ref().map(|status| {
         let network = addresses.iter().map(|(peer, address)| {
-            let is_reachable = status.live_nodes.contains(&peer);
+            let is_reachable = status.live_nodes.contains(peer);
             (address.clone(), state_label(is_reachable))
         });
         let expiry = status.certificate_expiry;

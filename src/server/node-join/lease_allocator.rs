@@ -26,7 +26,7 @@ pub(crate) async fn run(publisher: Arc<StatusPublisher>) {
         let applied = *publisher.cluster_state.watch_applied().borrow();
         let eligible = eligible_leaseholders(&publisher.members, &nodes, applied).into_iter();
         let (drained, others): (Vec<_>, Vec<_>) =
-            eligible.partition(|(node, _)| state.rollouts.drained.contains(&node));
+            eligible.partition(|(node, _)| state.rollouts.drained.contains(node));
         if others.is_empty() { drained } else { others }
     };
     maintenance::run_lease_allocator(cluster_state, candidates, changes).await;

@@ -187,7 +187,7 @@ impl Topology {
             .unwrap_or_default();
         // A running node keeps the addresses with which it started.
         nodes.extend(current.nodes.clone());
-        nodes.retain(|node, _| !registry.removed_nodes.contains(&node));
+        nodes.retain(|node, _| !registry.removed_nodes.contains(node));
         current.next.get_or_init(|| {
             Box::new(Hardware {
                 drives,
