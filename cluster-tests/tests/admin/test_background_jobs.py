@@ -212,6 +212,7 @@ def test_commands_control_jobs(server):
         client("admin", "jobs", *arguments.split())
         wait_until(f"the effect of {arguments}", lambda expected=expected: scrub_row() == expected)
     assert client.records("admin", "jobs", "ls", "site")[0]["budgetPercent"] == 100
+    assert "Budget: 100%" in client("admin", "jobs", "status", "site")
     client.assert_fails("heal-queue, manual-heal", "admin", "jobs", "pause", "site", "srcub")
     changes = ["pause job scrub", "resume job scrub", "speed of job scrub: 30%", "budget of jobs: default"]
     wait_until(

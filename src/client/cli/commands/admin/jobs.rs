@@ -27,7 +27,7 @@ pub(crate) struct JobsArgs {
 #[derive(Subcommand)]
 enum JobsCommand {
     /// List the jobs of all nodes. This is the default.
-    #[command(alias = "list")]
+    #[command(aliases = ["list", "status"])]
     Ls {
         /// Server alias.
         alias: String,
@@ -94,7 +94,7 @@ impl JobsArgs {
                 format!("Resumed {job}."),
             ),
             Some(JobsCommand::Cancel(Selection { job, .. })) => {
-                let advice = job.control_advice();
+                let advice = job.control_advice().trim_end_matches('.');
                 let message = format!("`admin jobs` does not cancel {job}. {advice}");
                 return Err(Error::Usage(message));
             }
