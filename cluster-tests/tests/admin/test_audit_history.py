@@ -120,6 +120,14 @@ def test_denials_and_admin_changes_are_recorded_without_secrets(server):
     assert not [it for it in (PASSWORD, SECRET, session["secret"], session["token"], "canary-token") if it in text]
 
 
+def test_control_of_a_job_is_recorded_with_its_job_and_action(server):
+    mc = client(server)
+    for action, *arguments in ("pause", "scrub"), ("resume", "scrub"), ("speed", "scrub", "default"), ("budget", 100):
+        mc("admin", "jobs", action, ALIAS, *arguments)
+    changes = ["pause job scrub", "resume job scrub", "set speed of job scrub: default", "set budget of jobs: 100%"]
+    wait_until("all are recorded", lambda: all(it in json.dumps(search(server, kind="admin")) for it in changes))
+
+
 def test_secret_key_in_place_of_the_access_key_is_neither_stored_nor_logged():
     with Server(drives=1) as server:
         bucket, user = server.bucket(), "a-user-with-a-name-of-some-length"

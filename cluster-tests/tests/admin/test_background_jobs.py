@@ -8,7 +8,6 @@ import pytest
 from harness import SECRET, Server, layout, wait_until
 from harness.admin_api import admin_request
 from harness.advisor import wait_for_findings
-from harness.audit import search
 from harness.cluster.lab import Lab
 from harness.healing import PUBLIC_METRICS, run_census, wait_healed, wipe_drive
 from harness.iam import new_policy, new_user
@@ -214,11 +213,6 @@ def test_commands_control_jobs(server):
     assert client.records("admin", "jobs", "ls", "site")[0]["budgetPercent"] == 100
     assert "Budget: 100%" in client("admin", "jobs", "status", "site")
     client.assert_fails("heal-queue, manual-heal", "admin", "jobs", "pause", "site", "srcub")
-    changes = ["pause job scrub", "resume job scrub", "speed of job scrub: 30%", "budget of jobs: default"]
-    wait_until(
-        "the audit history names each change",
-        lambda: all(change in json.dumps(search(server, kind="admin")) for change in changes),
-    )
 
 
 @pytest.mark.parametrize(
