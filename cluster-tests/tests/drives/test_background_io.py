@@ -59,9 +59,9 @@ def test_idle_cluster_sends_no_requests_to_its_disks():
             counts = str([count_disk_requests(drive) for drive in lab.front.drives])
             return time.monotonic() - first_seen.setdefault(counts, time.monotonic()) > QUIET_SECONDS
 
-        # The last change is the first save of the capacity history, three minutes after the start. XFS
-        # itself writes to its log for up to two minutes after that.
+        # The usage history is saved after one minute, the capacity history after three, and the usage
+        # snapshot after five. XFS itself writes to its log for up to two minutes after each.
         try:
-            wait_until("the disks are quiet", is_quiet, 420)
+            wait_until("the disks are quiet", is_quiet, 560)
         finally:
             print("seconds with requests:", [round(at - min(first_seen.values())) for at in first_seen.values()])
