@@ -265,9 +265,12 @@ async fn drive_is_offline_while_node_is_unresponsive() {
     let drive = peers.drive(NODE_2, identity(0));
     wait_for_status(&drive, |status| *status == Status::Online).await;
     stalled.send_replace(true);
-    let stalled_at = Instant::now();
+    // Only timers can end the wait, and a paused clock omits the delays of a busy machine.
+    tokio::time::pause();
+    let stalled_at = tokio::time::Instant::now();
     wait_for_status(&drive, |status| matches!(status, Status::Offline(_))).await;
     assert!(stalled_at.elapsed() < Duration::from_secs(3));
+    tokio::time::resume();
     stalled.send_replace(false);
     wait_for_status(&drive, |status| *status == Status::Online).await;
 }
