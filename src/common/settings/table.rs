@@ -230,7 +230,7 @@ table! {
     }
 
     pub mod audit = Runtime("audit", "the searchable history of changes and denials") {
-        /// Keep the [audit history](../monitor/audit-history.md). While it is off, no record is
+        /// Keep the audit history. While it is off, no [record](../monitor/audit-history.md) is
         /// added or removed.
         HISTORY: bool = switch(), default("on");
         /// Age at which records are removed.
@@ -536,7 +536,8 @@ table! {
     }
 
     pub mod usage = Runtime("usage", "daily history of usage") {
-        /// Record the [daily usage](../monitor/usage.md), and the used space for the forecast.
+        /// Record the daily usage, and the used space for the forecast. See
+        /// [Usage](../monitor/usage.md).
         HISTORY: bool = switch(), default("on");
     }
 
