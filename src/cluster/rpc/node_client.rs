@@ -346,7 +346,8 @@ async fn poll_loop(node: Weak<PeerClient>) {
             }
         };
         if responded {
-            failures = 0;
+            // A check that timed out counts as a failed poll: the peer may have been silent since.
+            failures = u32::from(!is_waiting && started.elapsed() >= POLL_TIMEOUT);
             node.flush();
         } else {
             failures += 1;
