@@ -42,7 +42,7 @@ def test_bash_completes_commands_aliases_and_keys(server):
     (mc.home / "myfile").touch()
     script = 'PATH=.; source <(mc completion bash); COMP_LINE=$0 COMP_POINT=${#0}; _mc mc "$1"; echo "${COMPREPLY[@]}"'
     for line, expected in {
-        "mc --json admin us": "user",
+        "mc --json admin use": "user",
         "mc ls --rec": "--recursive",
         "mc admin heal --scan ": "normal deep",
         "mc admin info my": ALIAS,
