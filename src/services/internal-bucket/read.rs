@@ -188,30 +188,6 @@ impl InternalBucket {
         })
     }
 
-    /// Returns the bytes of data under `prefix`, without parity. This lists all of its objects.
-    ///
-    /// # Errors
-    ///
-    /// See [`Error`].
-    pub fn total_bytes<'a>(&'a self, prefix: &'a str) -> BoxFuture<'a, Result<u64, Error>> {
-        Box::pin(async move {
-            let mut total = 0;
-            let mut after: Option<String> = None;
-            loop {
-                let listing = Listing {
-                    after: after.as_deref(),
-                    ..Listing::of(prefix)
-                };
-                let page = self.list(listing).await?;
-                total += page.entries.iter().map(|entry| entry.size).sum::<u64>();
-                after = page.next;
-                if after.is_none() {
-                    return Ok(total);
-                }
-            }
-        })
-    }
-
     /// Returns the current entry of a listed object, or `None` if it has been deleted.
     async fn add_metadata(&self, listed: Entry) -> Option<Entry> {
         let Ok(key) = ObjectKey::parse(&listed.key) else {

@@ -38,6 +38,13 @@ const DEPLOYMENT: DeploymentId = DeploymentId::from_bytes([7; 16]);
 /// The length of an object with shard files and two stripes.
 const LARGE_LEN: usize = 1_500_000;
 
+/// Sums the listed sizes under `prefix`.
+async fn total_bytes(bucket: &InternalBucket, prefix: &str) -> Result<u64, Error> {
+    let page = bucket.list(Listing::of(prefix)).await?;
+    assert_eq!(page.next, None);
+    Ok(page.entries.iter().map(|entry| entry.size).sum())
+}
+
 /// Built-in keys with a version for each key generation, or a key server that is down.
 struct Source(Option<Arc<ClusterState>>);
 
@@ -257,7 +264,7 @@ async fn nothing_is_written_below_format_level_10() {
         cluster.put("a", LARGE_LEN).await.unwrap_err(),
         bucket.delete("a").await.unwrap_err(),
         cluster.read("a").await.unwrap_err(),
-        bucket.total_bytes("").await.unwrap_err(),
+        total_bytes(bucket, "").await.unwrap_err(),
     ];
     assert!(errors.iter().all(|error| *error == Error::NotAvailableYet));
     let is_empty = is_bucket_empty(&cluster.store, BucketId::INTERNAL).await;
@@ -364,8 +371,8 @@ async fn listing_pages_through_a_prefix() {
     let keys = last.entries.iter().map(|entry| entry.key.as_str());
     assert_eq!(Vec::from_iter(keys), ["b/3"]);
     assert_eq!(last.next, None);
-    assert_eq!(cluster.bucket.total_bytes("b/").await, Ok(21));
-    assert_eq!(cluster.bucket.total_bytes("").await, Ok(35));
+    assert_eq!(total_bytes(&cluster.bucket, "b/").await, Ok(21));
+    assert_eq!(total_bytes(&cluster.bucket, "").await, Ok(35));
 }
 
 #[tokio::test(start_paused = true)]
@@ -404,9 +411,9 @@ async fn scrub_repairs_an_object_and_a_lost_one_can_be_deleted() {
         assert!(drive.remove_shard(file));
     }
     assert_eq!(cluster.read("a").await, Err(Error::Damaged));
-    assert_eq!(cluster.bucket.total_bytes("").await, Ok(LARGE_LEN as u64));
+    assert_eq!(total_bytes(&cluster.bucket, "").await, Ok(LARGE_LEN as u64));
     cluster.bucket.delete("a").await.unwrap();
-    assert_eq!(cluster.bucket.total_bytes("").await, Ok(0));
+    assert_eq!(total_bytes(&cluster.bucket, "").await, Ok(0));
 }
 
 #[tokio::test(start_paused = true)]
