@@ -48,7 +48,8 @@ impl PendingKey {
 pub(crate) struct Batches<'a> {
     executor: &'a Executor<'a>,
     walk: Walk<Scanner<'a>, PendingKey>,
-    /// Covers no pending key. Its keys in flight are those of an earlier run.
+    /// The progress up to the first pending key. `in_flight` is set only after a resume, until
+    /// [`Self::count_removed_keys`] has counted those keys.
     progress: BulkProgress,
     /// Whether the format level lets checkpoints have a total and keys in flight.
     stores_counts: bool,
@@ -108,7 +109,7 @@ impl<'a> Batches<'a> {
             .flatten()
     }
 
-    /// Counts the keys that an earlier run removed after its last checkpoint.
+    /// Counts the keys that a resumed job removed between its last checkpoint and the interruption.
     async fn count_removed_keys(&mut self) -> Result<(), Interruption> {
         let (Some(in_flight), Some(start)) = (&self.progress.in_flight, self.walk.position())
         else {

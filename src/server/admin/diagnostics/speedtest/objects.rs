@@ -256,7 +256,7 @@ fn rates(test: &SpeedTestRunner, results: &NodeResults, size: u64) -> ObjectRate
     }
 }
 
-/// Deletes a test bucket and all that is in it.
+/// Deletes a speed test's bucket and its objects.
 pub(super) async fn delete_bucket(node: &LocalNode, bucket: BucketId) -> Result<(), String> {
     let (cluster_state, store, name) = (&node.cluster_state, &node.store, &bucket_name(bucket));
     let now = cluster_state.now();
